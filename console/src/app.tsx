@@ -9,12 +9,7 @@ import {
   MastheadLogo,
   MastheadMain,
   MastheadToggle,
-  Nav,
-  NavGroup,
-  NavItem,
   Page,
-  PageSidebar,
-  PageSidebarBody,
   PageToggleButton,
   SkipToContent,
   Spinner,
@@ -26,13 +21,14 @@ import { useQueryClient } from "@tanstack/react-query";
 import { Suspense, useEffect, useLayoutEffect, useState } from "react";
 import { Route, Router, Switch } from "wouter";
 import { useHashLocation } from "wouter/use-hash-location";
-import { api, client, guard, isLocal, type Role, type Schemas, SIGNED_OUT, target, untilAnswered } from "./api/client";
+import { api, client, guard, isLocal, type Schemas, SIGNED_OUT, target, untilAnswered } from "./api/client";
 import { useLive } from "./api/live";
+import { Navigation } from "./navigation";
 import { type Page as Known, pages } from "./pages";
 import { useAct } from "./parts/act";
 import { Menu } from "./parts/menu";
 import { OwnPassword } from "./parts/password";
-import { may, Session } from "./parts/session";
+import { Session } from "./parts/session";
 import { addressOf, HealthBadge, needsService, OnService, type Service, serviceFor, useSite } from "./parts/site";
 import { TaskList } from "./parts/task-list";
 import { dark, setDark } from "./parts/theme";
@@ -85,7 +81,9 @@ function useOffered(): { groups: [string, Known[]][]; services: Service[] } | un
   const isOffered = (page: Known) =>
     isAlone && role ? !page.of || page.of.includes(role) : !needsService(page) || serviceFor(page, services);
   const groups = Object.entries(pages).map(([title, group]): [string, Known[]] => [title, group.filter(isOffered)]);
-  return { groups: groups.filter(([, group]) => group.length), services };
+  // In a site, the cluster's pages follow the general ones.
+  const rank = ([title]: [string, Known[]]) => (isAlone ? 0 : ["Failover cluster", "Host"].indexOf(title));
+  return { groups: groups.filter(([, group]) => group.length).sort((a, b) => rank(b) - rank(a)), services };
 }
 
 function Frame({ session }: { session: Schemas["Session"] }) {
@@ -101,7 +99,7 @@ function Frame({ session }: { session: Schemas["Session"] }) {
     <Router hook={useHashLocation}>
       <Page
         masthead={<Head session={session} />}
-        sidebar={<Side offered={offered?.groups ?? []} services={services} role={session.role} />}
+        sidebar={<Navigation offered={offered?.groups ?? []} services={services} role={session.role} />}
         isManagedSidebar
         skipToContent={
           <SkipToContent
@@ -150,34 +148,6 @@ function Frame({ session }: { session: Schemas["Session"] }) {
   );
 }
 
-function Side({ offered, services, role }: { offered: [string, Known[]][]; services: Service[]; role: Role }) {
-  const [location] = useHashLocation();
-  const isHere = (path: string) => (path === "/" ? location === "/" : location.startsWith(path));
-  return (
-    <PageSidebar>
-      <PageSidebarBody>
-        <Nav aria-label="Pages">
-          {offered.map(([title, group]) => (
-            <NavGroup key={title} title={title}>
-              {group
-                .filter((page) => !page.least || may(role, page.least))
-                .map((page) => (
-                  <NavItem
-                    key={page.path}
-                    to={addressOf(page.path, serviceFor(page, services))}
-                    isActive={isHere(page.path)}
-                  >
-                    {page.title}
-                  </NavItem>
-                ))}
-            </NavGroup>
-          ))}
-        </Nav>
-      </PageSidebarBody>
-    </PageSidebar>
-  );
-}
-
 function Head({ session }: { session: Schemas["Session"] }) {
   const site = useSite().data?.name;
   const own = api.useQuery("get", "/api/v1/setup").data?.host;
@@ -199,7 +169,7 @@ function Head({ session }: { session: Schemas["Session"] }) {
       </MastheadMain>
       <MastheadContent>
         <Toolbar>
-          <ToolbarContent alignItems="center">
+          <ToolbarContent alignItems="center" rowWrap={{ default: "wrap" }}>
             <ToolbarItem>{host}</ToolbarItem>
             {site && (
               <ToolbarItem>

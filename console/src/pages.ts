@@ -16,6 +16,10 @@ export interface Page {
   of?: Schemas["ServiceRole"][];
   /** In a site: the role that shows it by default, or "site" if it is the same for all hosts. Otherwise it shows the site or one service. */
   on?: "node" | "san" | "branch" | "site";
+  /** It is about the whole host, so a host's node shows it for all its services. */
+  perHost?: boolean;
+  /** Most sites do not use it, so their navigation puts it away. */
+  optional?: boolean;
 }
 
 /** Those that have disks: a branch cache has none. */
@@ -42,6 +46,22 @@ export const pages: Record<string, Page[]> = {
       title: "Settings",
       help: "reference/settings",
       view: lazy(() => import("./pages/settings")),
+    },
+    {
+      path: "/host-networks",
+      on: "node",
+      perHost: true,
+      title: "Host networks",
+      help: "host-setup",
+      view: lazy(() => import("./pages/host-networks")),
+    },
+    {
+      path: "/maintenance",
+      on: "node",
+      title: "Maintenance",
+      help: "troubleshooting",
+      view: lazy(() => import("./pages/maintenance")),
+      least: "administrator",
     },
     {
       path: "/people",
@@ -78,6 +98,14 @@ export const pages: Record<string, Page[]> = {
       of: DISKS,
     },
     {
+      path: "/mounts",
+      on: "san",
+      title: "Disks and shares",
+      help: "host-setup",
+      view: lazy(() => import("./pages/mounts")),
+      of: ["san"],
+    },
+    {
       path: "/access",
       on: "san",
       title: "Access rules",
@@ -112,6 +140,7 @@ export const pages: Record<string, Page[]> = {
     {
       path: "/gateways",
       on: "san",
+      optional: true,
       title: "Ceph gateways",
       help: "ceph",
       view: lazy(() => import("./pages/gateways")),
@@ -140,6 +169,7 @@ export const pages: Record<string, Page[]> = {
     {
       path: "/disks",
       on: "node",
+      optional: true,
       title: "Initiator and disks",
       help: "initiators",
       view: lazy(() => import("./pages/disks")),

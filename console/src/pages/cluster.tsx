@@ -6,10 +6,11 @@ import { Link, Route, Switch } from "wouter";
 import { api, client, type Schemas } from "../api/client";
 import { answerOf, useAct } from "../parts/act";
 import { Details } from "../parts/details";
-import { Ask, FormDialog, type Question } from "../parts/dialog";
+import { FormDialog, type Question } from "../parts/dialog";
 import { useEdit } from "../parts/edit";
 import { Facts } from "../parts/facts";
 import { SelectField, TextField } from "../parts/fields";
+import { useDialog } from "../parts/job";
 import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { isMember } from "../parts/member";
@@ -24,6 +25,7 @@ import { AddRole } from "./cluster/add-role";
 import { Create, SENSITIVITIES } from "./cluster/create";
 import { CreationPage, useCreation } from "./cluster/creation";
 import { Dns } from "./cluster/dns";
+import { lifecycleActions } from "./cluster/lifecycle";
 import { MaintenanceNotices, useClusterActions } from "./cluster/maintenance";
 import { AddNode, SetWitness, witnessOf } from "./cluster/members";
 import { MoveRules } from "./cluster/moves";
@@ -96,8 +98,11 @@ export function OnNode({ title, children }: { title: string; children: WithinPro
 function Overview({ cluster }: { cluster: Cluster }) {
   const administrator = useMayAct("administrator");
   const [changing, setChanging] = useState(false);
-  const [question, setQuestion] = useState<Question>();
-  const actions = useClusterActions(cluster, setQuestion);
+  const dialogs = useDialog();
+  const actions = [
+    ...useClusterActions(cluster, dialogs.ask),
+    ...(administrator ? lifecycleActions(cluster, dialogs) : []),
+  ];
   return (
     <View
       title={`Cluster ${cluster.name}`}
@@ -114,8 +119,8 @@ function Overview({ cluster }: { cluster: Cluster }) {
         </>
       }
     >
-      <Parts cluster={cluster} ask={setQuestion} />
-      {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
+      <Parts cluster={cluster} ask={dialogs.ask} />
+      {dialogs.dialog}
       {changing && <Change cluster={cluster} onClose={() => setChanging(false)} />}
     </View>
   );
@@ -227,8 +232,7 @@ function Parts({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
           variant="danger"
           title="The cluster has no quorum. Roles are stopped, and no changes are possible."
         >
-          Start the hosts that are down. Only if they are permanently lost, run{" "}
-          <span className="exact">sanctum cluster force-quorum</span> on one node.
+          Start the hosts that are down. Only if they are permanently lost, choose Actions, Force quorum.
         </Alert>
       )}
       <MaintenanceNotices cluster={cluster} />

@@ -10,6 +10,7 @@ import { contentsOf } from "../parts/contents";
 import { Details } from "../parts/details";
 import { Ask, FormDialog, type Question } from "../parts/dialog";
 import { CheckField, SelectField, TextField } from "../parts/fields";
+import { completed, useDialog } from "../parts/job";
 import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { useMay } from "../parts/session";
@@ -137,34 +138,59 @@ function State({ status }: { status: Attachment["status"] }) {
 function Local({ disks, onInitialize }: { disks: Disk[]; onInitialize: (disk: Disk) => void }) {
   const administrator = useMay("administrator");
   const used = (disk: Disk) => [...disk.mounts.map((mount) => mount.at), ...disk.holders].join(", ");
+  const act = useAct();
+  const { dialog, ask } = useDialog();
+  const actions = (disk: Disk): IAction[] => {
+    const params = { path: { disk: disk.name } };
+    const rescan = () => answerOf(client.POST("/api/v1/disks/{disk}/rescan", { params }));
+    const serial = disk.serial || disk.name;
+    const wipe = {
+      title: `Wipe ${disk.path}?`,
+      lost: "Its partition table and file system signatures are erased, and its data is lost.",
+      act: "Wipe",
+      done: `${disk.path} wiped`,
+      type: serial,
+      work: () =>
+        completed(
+          client.POST("/api/v1/disks/{disk}/wipe", { params, body: { destroy_data: serial, expect_size: disk.size } }),
+        ),
+    };
+    const erasing = [
+      { title: "Initialize", isDanger: true, onClick: () => onInitialize(disk) },
+      { title: wipe.act, isDanger: true, onClick: () => ask(wipe) },
+    ];
+    return [
+      { title: "Rescan size", onClick: () => void act(`${disk.path} rescanned`, rescan) },
+      ...(used(disk) || disk.read_only ? [] : erasing),
+    ];
+  };
   return (
-    <Listing
-      label="disks"
-      rows={disks}
-      keyOf={(disk) => disk.name}
-      columns={[
-        { title: "Disk", by: (disk) => disk.name, cell: (disk) => disk.path },
-        { title: "Size", by: (disk) => disk.size, cell: (disk) => bytes(disk.size) },
-        { title: "Model", by: (disk) => disk.model, cell: (disk) => disk.model },
-        { title: "Type", by: (disk) => disk.kind, cell: (disk) => labelOf(disk.kind) },
-        {
-          title: "Contents",
-          cell: (disk) => (
-            <>
-              {contentsOf(disk) ?? "Empty"}
-              <Details lines={[disk.unread]} />
-            </>
-          ),
-        },
-        { title: "Used by", cell: (disk) => <span className="details">{used(disk)}</span> },
-      ]}
-      actions={(disk) =>
-        administrator && !used(disk) && !disk.read_only
-          ? [{ title: "Initialize", isDanger: true, onClick: () => onInitialize(disk) }]
-          : []
-      }
-      empty="No block devices were found on this host."
-    />
+    <>
+      <Listing
+        label="disks"
+        rows={disks}
+        keyOf={(disk) => disk.name}
+        columns={[
+          { title: "Disk", by: (disk) => disk.name, cell: (disk) => disk.path },
+          { title: "Size", by: (disk) => disk.size, cell: (disk) => bytes(disk.size) },
+          { title: "Model", by: (disk) => disk.model, cell: (disk) => disk.model },
+          { title: "Type", by: (disk) => disk.kind, cell: (disk) => labelOf(disk.kind) },
+          {
+            title: "Contents",
+            cell: (disk) => (
+              <>
+                {contentsOf(disk) ?? "Empty"}
+                <Details lines={[disk.unread]} />
+              </>
+            ),
+          },
+          { title: "Used by", cell: (disk) => <span className="details">{used(disk)}</span> },
+        ]}
+        actions={administrator ? actions : undefined}
+        empty="No block devices were found on this host."
+      />
+      {dialog}
+    </>
   );
 }
 

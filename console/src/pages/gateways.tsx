@@ -18,6 +18,7 @@ import { Section } from "../parts/section";
 import { useMay } from "../parts/session";
 import { Answered, Nothing, Trouble } from "../parts/trouble";
 import { View } from "../parts/view";
+import { Membership } from "./gateways/membership";
 
 type Group = Schemas["GroupInfo"];
 type Gateway = Schemas["GatewayInfo"];
@@ -25,10 +26,12 @@ type Lun = Schemas["OwnerInfo"];
 
 export default function Gateways() {
   const group = useGateways();
+  const administrator = useMay("administrator");
   return (
     <View
       title="Ceph gateways"
       about="One gateway owns each RBD device. The other gateways forward commands to the owner."
+      actions={administrator && group.data !== undefined && <Membership group={group.data} />}
     >
       {/* The last response would show a dead gateway as up. */}
       {group.error ? (
@@ -42,7 +45,7 @@ export default function Gateways() {
 
 const NoCeph = () => (
   <Nothing title="This host does not use Ceph">
-    {withCode("Create an RBD device on the Devices page, or set up a group with `sanctum gateway create`.")}
+    Create an RBD device on the Devices page. For high availability, create or join a gateway group.
   </Nothing>
 );
 

@@ -3,17 +3,19 @@
 import { Button, Card, CardBody, CardTitle, Grid, GridItem, List, ListItem } from "@patternfly/react-core";
 import { useState } from "react";
 import { Link } from "wouter";
-import { api, base, isLocal, type Schemas } from "../api/client";
+import { api, base, isLocal, type Schemas, target } from "../api/client";
 import { Facts } from "../parts/facts";
 import { eventColumns } from "../parts/happened";
 import { Connect, isThis, useKnown } from "../parts/hosts";
 import { Listing } from "../parts/listing";
+import { useMay } from "../parts/session";
 import { addressOf, useSite } from "../parts/site";
 import { Answered } from "../parts/trouble";
 import { HostUsage } from "../parts/usage";
 import { View } from "../parts/view";
 import { duration, some } from "../parts/words";
 import { Capacity } from "./dashboard/capacity";
+import { Checklist } from "./dashboard/checklist";
 import { Health, useHealth } from "./dashboard/health";
 import { Topology } from "./dashboard/topology";
 
@@ -22,6 +24,8 @@ export default function General() {
   const host = api.useQuery("get", "/api/v1/host");
   const events = api.useQuery("get", "/api/v1/events", { params: { query: { limit: 10 } } });
   const health = useHealth();
+  const site = useSite().data;
+  const administrator = useMay("administrator");
   const checks = health.error ? undefined : health.data?.checks;
   return (
     <View title="Dashboard">
@@ -31,6 +35,7 @@ export default function General() {
             <GridItem>
               <Health query={health} />
             </GridItem>
+            {site?.name && !target && administrator && <Checklist site={site} />}
             <Panel title="Topology">
               <Answered of={host}>{(host) => <Topology status={status} host={host} checks={checks} />}</Answered>
             </Panel>

@@ -8,13 +8,17 @@ import Document from "./manual/document";
 /** The name, title and summary of each page, by section. */
 const CONTENTS = {
   Guides: [
-    ["install", "Installation", "packages, ports, upgrades and sizing"],
+    ["getting-started", "Getting started", "from the packages to a restored VM"],
+    ["install", "Installation", "packages, ports and sizing"],
+    ["upgrade", "Upgrades", "new releases, feature levels and compatibility"],
     ["site", "One site", "setting up all hosts at once, and managing them with one sign-in"],
+    ["host-setup", "Host networks and disks", "bridges, bonds, VLANs, unused disks and shares"],
     ["san", "iSCSI SAN", "targets, LUNs, CHAP, cache modes, reservations and multipath"],
     ["ceph", "Ceph gateways", "highly available LUNs on RBD images"],
     ["snapshots", "Snapshots and clones", "rollback, schedules, locks and changed-block tracking"],
     ["backup", "LUN backup", "repositories, verification and restore"],
     ["initiators", "Initiators", "connecting Windows, Linux and hypervisors"],
+    ["windows-cluster", "Windows failover cluster", "a Sanctum SAN for Hyper-V, and Hyper-V's terms beside ours"],
     ["cluster", "Failover cluster", "nodes, quorum, cluster disks and roles"],
     ["maintenance", "Cluster maintenance", "draining, maintenance mode and stopping a site"],
     ["pools", "Storage pools", "quotas, and disks that a cluster creates itself"],

@@ -1,15 +1,17 @@
 /** The hosts of the site, or the way into a site. */
 
-import { Button, Label } from "@patternfly/react-core";
+import { Button, Label, Stack } from "@patternfly/react-core";
 import { api, client, type Schemas } from "../api/client";
 import { answerOf } from "../parts/act";
 import { type Dialogs, useDialog } from "../parts/job";
 import { type Column, Listing } from "../parts/listing";
+import { Section } from "../parts/section";
 import { useMay } from "../parts/session";
 import { addressOf, ROLES, type Service, useSite } from "../parts/site";
 import { Answered, Nothing } from "../parts/trouble";
 import { View } from "../parts/view";
 import { MakeToken } from "./cluster/token";
+import { SiteBackup } from "./site/backup";
 import { AddHosts, AddPool, CreateSite, RemoveHost } from "./site/dialogs";
 
 const COLUMNS: Column<Service>[] = [
@@ -60,14 +62,19 @@ export default function Site() {
       <Answered of={site}>
         {(site) =>
           site.name ? (
-            <Listing
-              label="hosts"
-              rows={site.services}
-              keyOf={({ name }) => name}
-              columns={COLUMNS}
-              actions={administrator ? actions : undefined}
-              empty=""
-            />
+            <Stack hasGutter>
+              <Section title="Hosts">
+                <Listing
+                  label="hosts"
+                  rows={site.services}
+                  keyOf={({ name }) => name}
+                  columns={COLUMNS}
+                  actions={administrator ? actions : undefined}
+                  empty=""
+                />
+              </Section>
+              <SiteBackup />
+            </Stack>
           ) : (
             <Outside site={site} dialogs={administrator ? dialogs : undefined} />
           )

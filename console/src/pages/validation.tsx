@@ -1,15 +1,13 @@
 /** Tests hosts for a cluster, and shows what was found. */
 
-import { Button, Card, CardBody, CardTitle, Form, FormGroup, Label, Stack, StackItem } from "@patternfly/react-core";
+import { Button, Card, CardBody, CardTitle, Form, FormGroup, Stack, StackItem } from "@patternfly/react-core";
 import { useEffect, useState } from "react";
 import { Link, Route, Switch } from "wouter";
 import { api, client, type Schemas } from "../api/client";
-import { answerOf } from "../parts/act";
-import { withCode } from "../parts/code";
-import { Brief } from "../parts/details";
+import { answerOf, useAct } from "../parts/act";
 import { CheckField, TextField } from "../parts/fields";
+import { Findings, type Report, severity, Verdict } from "../parts/findings";
 import { Browse } from "../parts/hosts";
-import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { save } from "../parts/save";
 import { useMay } from "../parts/session";
@@ -24,31 +22,6 @@ const CHAPTERS = [
   ["storage", "Storage"],
   ["cluster", "Cluster"],
 ] as const;
-
-const COLORS: Record<string, "green" | "blue" | "grey" | "orange" | "red"> = {
-  ok: "green",
-  note: "blue",
-  "not-run": "grey",
-  warning: "orange",
-  failure: "red",
-};
-
-interface Finding {
-  title: string;
-  category: string;
-  host: string | null;
-  subject: string;
-  verdict: string;
-  saw: string;
-  why: string;
-  mend: string;
-}
-
-interface Report {
-  title: string;
-  summary: string;
-  findings: Finding[];
-}
 
 export default function Validation() {
   return (
@@ -93,7 +66,7 @@ function All() {
                   { title: "Report", cell: (report) => report.title },
                   {
                     title: "Result",
-                    by: (report) => Object.keys(COLORS).indexOf(report.verdict.replace(" ", "-")),
+                    by: (report) => severity(report.verdict),
                     cell: (report) => <Verdict verdict={report.verdict} />,
                   },
                 ]}
@@ -107,16 +80,12 @@ function All() {
   );
 }
 
-const Verdict = ({ verdict }: { verdict: string }) => (
-  <Label color={COLORS[verdict.replace(" ", "-")] ?? "grey"}>{labelOf(verdict)}</Label>
-);
-
 function Kept({ id }: { id: number }) {
   const kept = api.useQuery("get", "/api/v1/validation/{id}", { params: { path: { id } } });
   return (
     <View title="Validation report" about={<Link href="/">All reports</Link>}>
       <Answered of={kept}>
-        {({ report }) => (report ? <Findings report={report as Report} /> : "Validation is still running.")}
+        {({ report }) => (report ? <Result id={id} report={report as Report} /> : "Validation is still running.")}
       </Answered>
     </View>
   );
@@ -248,7 +217,7 @@ function Running({ id }: { id: number }) {
     };
   }, [id]);
   if (error !== undefined) return <Trouble error={error} />;
-  if (report) return <Findings report={report} />;
+  if (report) return <Result id={id} report={report} />;
   if (ended) return <p>Validation was canceled.</p>;
   const giveUp = () => answerOf(client.DELETE("/api/v1/validation/{id}", { params: { path: { id } } })).catch(setError);
   return (
@@ -265,42 +234,23 @@ function Running({ id }: { id: number }) {
   );
 }
 
-function Findings({ report }: { report: Report }) {
+function Result({ id, report }: { id: number; report: Report }) {
+  const act = useAct();
+  const html = () =>
+    act("Report downloaded", async () =>
+      save("validation.html", await answerOf(client.GET("/api/v1/validation/{id}/html", { params: { path: { id } } }))),
+    );
   return (
     <>
-      <p>{report.summary}</p>
-      <Listing
-        label="findings"
-        rows={report.findings}
-        keyOf={(finding) => `${finding.title} ${finding.host} ${finding.subject}`}
-        columns={[
-          {
-            title: "Result",
-            by: (finding) => Object.keys(COLORS).indexOf(finding.verdict),
-            cell: (finding) => <Verdict verdict={finding.verdict} />,
-          },
-          { title: "Test", by: (finding) => finding.title, cell: (finding) => finding.title },
-          { title: "Host", by: (finding) => finding.host ?? "", cell: (finding) => finding.host ?? "All" },
-          {
-            title: "Finding",
-            cell: (finding) => (
-              <>
-                <Brief text={finding.saw} />
-                {["warning", "failure"].includes(finding.verdict) && (
-                  <>
-                    <div>Why it matters: {finding.why}</div>
-                    <div>What to do: {withCode(finding.mend)}</div>
-                  </>
-                )}
-              </>
-            ),
-          },
-        ]}
-        empty="No tests were run."
-      />
-      <Button variant="secondary" onClick={() => save("validation.json", JSON.stringify(report, null, 2))}>
-        Download JSON
-      </Button>
+      <Findings report={report} />
+      <div className="actions below">
+        <Button variant="secondary" onClick={html}>
+          Download HTML
+        </Button>
+        <Button variant="secondary" onClick={() => save("validation.json", JSON.stringify(report, null, 2))}>
+          Download JSON
+        </Button>
+      </div>
     </>
   );
 }

@@ -44,8 +44,12 @@ export function OnService({ page, services, children }: { page: Page; services: 
     if (!isRight) window.location.replace(addressOf(window.location.hash.slice(1), right));
   }, [isRight, right]);
   if (!isRight) return null;
+  const isBesideNode = (one: Service) =>
+    one.role !== "node" && services.some(({ host, role }) => host === one.host && role === "node");
   const choices = services.filter(
-    (one) => one === shown || (fits(page, one) && [undefined, "node", one.role].includes(page.on)),
+    (one) =>
+      one === shown ||
+      (fits(page, one) && [undefined, "node", one.role].includes(page.on) && !(page.perHost && isBesideNode(one))),
   );
   const choose = (wanted: string) =>
     window.location.assign(

@@ -6,13 +6,19 @@ import { answerOf } from "./act";
 
 export type Task = Schemas["Task"];
 
-/** Follows a task to its end. Its problem is thrown, and nothing is left to be told of it. */
-export async function followed(task: Task, tell: (task?: Task) => void): Promise<Task> {
+/** Follows a task to its end, and throws its problem. `via` reaches a task of another service. */
+export async function followed(
+  task: Task,
+  tell: (task?: Task) => void,
+  via?: { Request: typeof Request },
+): Promise<Task> {
   let now = task;
   while (now.state === "running") {
     tell(now);
     const { id, version } = now;
-    now = await answerOf(client.GET("/api/v1/tasks/{id}", { params: { path: { id }, query: { after: version } } }));
+    now = await answerOf(
+      client.GET("/api/v1/tasks/{id}", { ...via, params: { path: { id }, query: { after: version } } }),
+    );
   }
   if (now.state !== "done") {
     tell(undefined);

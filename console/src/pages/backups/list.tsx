@@ -4,9 +4,10 @@ import { Button } from "@patternfly/react-core";
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { useState } from "react";
 import { api, client } from "../../api/client";
-import { answerOf } from "../../parts/act";
+import { answerOf, useAct } from "../../parts/act";
 import { Ask, type Question } from "../../parts/dialog";
 import { type Column, Listing } from "../../parts/listing";
+import { save } from "../../parts/save";
 import { Section } from "../../parts/section";
 import { useMay } from "../../parts/session";
 import type { Task } from "../../parts/task";
@@ -51,8 +52,19 @@ export function BackupList({ repository, isJob }: { repository: string; isJob: (
   const administrator = useMay("administrator");
   const [restoring, setRestoring] = useState<Backup>();
   const [question, setQuestion] = useState<Question>();
+  const act = useAct();
+  const download = ({ id: backup, device }: Backup) =>
+    act("Configuration backup downloaded", async () => {
+      const at = { params: { path: { repository, backup } } };
+      save(
+        `${device.replace(":", "-")}.backup`,
+        await answerOf(client.GET("/api/v1/repositories/{repository}/configurations/{backup}", at)),
+      );
+    });
   const actions = (backup: Backup) => [
-    { title: "Restore", onClick: () => setRestoring(backup) },
+    backup.schedule === "site:configuration"
+      ? { title: "Download", isDisabled: !administrator, onClick: () => void download(backup) }
+      : { title: "Restore", onClick: () => setRestoring(backup) },
     ...(administrator ? [{ title: "Delete", isDanger: true, onClick: () => setQuestion(removal(backup)) }] : []),
   ];
   const refresh = (

@@ -3,9 +3,10 @@
 import { Alert, AlertActionLink, FormGroup, Grid, TextArea } from "@patternfly/react-core";
 import { useId, useState } from "react";
 import { client, type Schemas } from "../../api/client";
-import { once, useAct } from "../../parts/act";
+import { answerOf, once, useAct } from "../../parts/act";
 import { FormDialog } from "../../parts/dialog";
 import { CheckField, SelectField, TextField } from "../../parts/fields";
+import { SHARE_HELP } from "../../parts/mount-source";
 import { save } from "../../parts/save";
 import { sizeOf } from "../../parts/words";
 
@@ -20,11 +21,12 @@ const TYPES = {
   },
   "rest:": { title: "restic REST server", label: "URL", help: "For example, `https://backup.example.com:8000/san1`." },
   "s3:": { title: "S3", label: "URL", help: "Endpoint and bucket, such as `https://s3.example.com/backups`." },
+  "share:": { title: "SMB or NFS share", label: "Share", help: SHARE_HELP },
 };
 type Prefix = keyof typeof TYPES;
 
-function formOf(settings?: Settings) {
-  const prefix = (settings?.location.match(/^(rest|s3):/)?.[0] ?? "") as Prefix;
+function formOf(settings?: Settings, forSite = false) {
+  const prefix = (settings?.location.match(/^(rest|s3):/)?.[0] ?? (forSite ? "share:" : "")) as Prefix;
   return {
     name: settings?.name ?? "",
     prefix,
@@ -61,9 +63,41 @@ function requestOf(form: Form, replace: boolean) {
   return { settings, password: form.password.trim(), user_secret: remote(form.secret), replace };
 }
 
-export function RepositoryForm({ settings, onClose }: { settings?: Settings; onClose: () => void }) {
+type Request = ReturnType<typeof requestOf> & { existing: boolean };
+
+/** Adds the repository on the SANs of all pools. A repetition does what is missing. */
+async function addToSite(form: Form, request: Request) {
+  const { user } = request.settings;
+  const isShare = form.prefix === "share:";
+  const share = isShare ? { address: form.address, user, password: request.user_secret } : undefined;
+  const plain = {
+    ...request,
+    settings: { ...request.settings, user: undefined, ca: undefined },
+    user_secret: undefined,
+  };
+  const body = { repository: isShare ? plain : request, share };
+  const { steps, next_steps } = await answerOf(client.POST("/api/v1/site/repositories", { body }));
+  const failed = steps.find((step) => step.failed);
+  if (failed)
+    throw {
+      code: "refused",
+      what: `Cannot ${failed.what}`,
+      details: [failed.detail],
+      next_step: next_steps.join("; "),
+    };
+  return { created: !request.existing };
+}
+
+interface Props {
+  settings?: Settings;
+  /** The repository is for the VMs of all pools, not for one SAN. */
+  forSite?: boolean;
+  onClose: () => void;
+}
+
+export function RepositoryForm({ settings, forSite, onClose }: Props) {
   const act = useAct();
-  const [form, setForm] = useState(formOf(settings));
+  const [form, setForm] = useState(formOf(settings, forSite));
   const [savedPassword, setSavedPassword] = useState<string>();
   const bind: Bind = (field) => ({ value: form[field], onChange: (value) => setForm({ ...form, [field]: value }) });
   const [existing, setExisting] = useState(Boolean(settings));
@@ -72,7 +106,9 @@ export function RepositoryForm({ settings, onClose }: { settings?: Settings; onC
   const matches = body.password !== "" && form.password === form.repeated;
   const isSaved = savedPassword === form.password;
   const submit = async () => {
-    const { created } = await once((headers) => client.POST("/api/v1/repositories", { body, headers }));
+    const { created } = await (forSite
+      ? addToSite(form, body)
+      : once((headers) => client.POST("/api/v1/repositories", { body, headers })));
     await act(created ? `New repository ${name} created` : `Connected to existing repository ${name}`, async () => {});
   };
   const rate = (field: keyof Form) => ({ ...bind(field), wrong: wrongRate(form[field]), placeholder: "Unlimited" });
@@ -92,12 +128,14 @@ export function RepositoryForm({ settings, onClose }: { settings?: Settings; onC
         <SelectField
           label="Type"
           {...bind("prefix")}
-          options={Object.entries(TYPES).map(([prefix, { title }]) => [prefix, title])}
+          options={Object.entries(TYPES).flatMap(([prefix, { title }]) =>
+            forSite || prefix !== "share:" ? [[prefix, title] as const] : [],
+          )}
         />
       </Grid>
       <TextField label={TYPES[form.prefix].label} help={TYPES[form.prefix].help} {...bind("address")} required />
       <CheckField label="Connect to an existing repository" value={existing} onChange={setExisting} />
-      {form.prefix && <ServerFields isS3={form.prefix === "s3:"} bind={bind} />}
+      {form.prefix && <ServerFields prefix={form.prefix} bind={bind} />}
       <Grid hasGutter md={6}>
         <TextField label="Device rate limit" {...rate("deviceRate")} help="For example, 100 MiB/s." />
         <TextField label="Transfer rate limit" {...rate("transferRate")} />
@@ -130,7 +168,8 @@ export function RepositoryForm({ settings, onClose }: { settings?: Settings; onC
   );
 }
 
-function ServerFields({ isS3, bind }: { isS3: boolean; bind: Bind }) {
+function ServerFields({ prefix, bind }: { prefix: Prefix; bind: Bind }) {
+  const isS3 = prefix === "s3:";
   const id = useId();
   const ca = bind("ca");
   return (
@@ -148,15 +187,17 @@ function ServerFields({ isS3, bind }: { isS3: boolean; bind: Bind }) {
         autoComplete="new-password"
         required={isS3}
       />
-      <FormGroup label="CA certificate (PEM)" fieldId={id}>
-        <TextArea
-          id={id}
-          rows={1}
-          placeholder="System default"
-          value={ca.value}
-          onChange={(_, value) => ca.onChange(value)}
-        />
-      </FormGroup>
+      {prefix !== "share:" && (
+        <FormGroup label="CA certificate (PEM)" fieldId={id}>
+          <TextArea
+            id={id}
+            rows={1}
+            placeholder="System default"
+            value={ca.value}
+            onChange={(_, value) => ca.onChange(value)}
+          />
+        </FormGroup>
+      )}
       {isS3 && <TextField label="Region" {...bind("region")} placeholder="us-east-1" />}
     </Grid>
   );

@@ -33,7 +33,7 @@ function useActions(ask: Asked) {
     const removal = {
       title: `Evict ${node.name} from the cluster?`,
       lost: force
-        ? "The node is down. If it comes back, run `sanctum cluster forget` on it."
+        ? "The node is down. If it comes back, choose Forget cluster on its Maintenance page."
         : "The node leaves the cluster. You can add it again with a new join token.",
       act: "Evict",
       done: `Node ${node.name} evicted`,

@@ -1,11 +1,13 @@
 /** The resources of a role: their state, their output, and stopping one of them. */
 
-import { Title } from "@patternfly/react-core";
+import { Button, Title } from "@patternfly/react-core";
 import type { IAction } from "@patternfly/react-table";
 import { api, client, type Schemas } from "../../api/client";
 import { answerOf, useAct } from "../../parts/act";
+import { useDialog } from "../../parts/job";
 import { Listing } from "../../parts/listing";
 import { type Asked, CORE, isMachine, useMayAct } from "./acts";
+import { ResourceForm, saveResource } from "./resource-form";
 import { Part, ResourceState } from "./shown";
 
 type Role = Schemas["RoleView"];
@@ -22,7 +24,31 @@ function dependencies(role: Role, name: string) {
 
 export function Resources({ role, ask }: { role: Role; ask: Asked }) {
   const mayStop = useMayAct("operator") && role.name !== CORE && !isMachine(role);
+  const mayEdit = useMayAct("administrator") && mayStop;
   const act = useAct();
+  const { dialog, open, onClose } = useDialog();
+  const edit = (name?: string) =>
+    open(
+      <ResourceForm
+        role={role.name}
+        name={name}
+        resource={name ? role.role.resources[name] : undefined}
+        onClose={onClose}
+      />,
+    );
+  const edits = (name: string): IAction[] => {
+    const removal = {
+      title: `Remove resource ${name}?`,
+      lost: "The resource stops. Data on its disk is kept.",
+      act: "Remove resource",
+      done: `Resource ${name} removed`,
+      work: () => saveResource(role.name, name, role.role.resources[name]),
+    };
+    return [
+      { title: "Edit resource", onClick: () => edit(name) },
+      { title: removal.act, isDanger: true, onClick: () => ask(removal) },
+    ];
+  };
   const actions = ({ name: resource, reached }: Schemas["ResourceView"]): IAction[] => {
     const at = { params: { path: { role: role.name, resource } } };
     const start = () => answerOf(client.POST("/api/v1/cluster/roles/{role}/resources/{resource}/start", at));
@@ -38,6 +64,7 @@ export function Resources({ role, ask }: { role: Role; ask: Asked }) {
     return [
       ...(isDown ? [{ title: "Start resource", onClick: () => void act(`Starting resource ${resource}`, start) }] : []),
       ...(isStopped ? [] : [{ title: stop.act, onClick: () => ask(stop) }]),
+      ...(mayEdit ? edits(resource) : []),
     ];
   };
   const description = ({ name, what, reached }: Schemas["ResourceView"]) => {
@@ -51,22 +78,30 @@ export function Resources({ role, ask }: { role: Role; ask: Asked }) {
     );
   };
   return (
-    <Listing
-      label="resources"
-      rows={role.resources}
-      keyOf={(resource) => resource.name}
-      columns={[
-        { title: "Name", by: ({ name }) => name, cell: ({ name }) => name },
-        { title: "Description", cell: description },
-        { title: "Status", cell: ({ reached }) => <ResourceState reached={reached} /> },
-        {
-          title: "Depends on",
-          cell: ({ name }) => dependencies(role, name),
-        },
-      ]}
-      actions={mayStop ? actions : undefined}
-      empty="This role has no resources."
-    />
+    <>
+      <Listing
+        label="resources"
+        rows={role.resources}
+        keyOf={(resource) => resource.name}
+        columns={[
+          { title: "Name", by: ({ name }) => name, cell: ({ name }) => name },
+          { title: "Description", cell: description },
+          { title: "Status", cell: ({ reached }) => <ResourceState reached={reached} /> },
+          {
+            title: "Depends on",
+            cell: ({ name }) => dependencies(role, name),
+          },
+        ]}
+        actions={mayStop ? actions : undefined}
+        empty="This role has no resources."
+      />
+      {mayEdit && (
+        <Button variant="secondary" className="below" onClick={() => edit()}>
+          Add resource
+        </Button>
+      )}
+      {dialog}
+    </>
   );
 }
 

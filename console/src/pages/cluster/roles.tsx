@@ -234,7 +234,6 @@ function Change({ role, cluster, onClose }: { role: Role; cluster: Cluster; onCl
   return (
     <FormDialog
       title={`Edit role ${role.name}`}
-      about="To change the role's resources, use `sanctum cluster role edit`."
       save="Save"
       wrong={!isPlace(values, cluster)}
       onSave={edit.submit}

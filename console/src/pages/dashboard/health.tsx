@@ -11,6 +11,7 @@ import { useMay } from "../../parts/session";
 import { ProblemText } from "../../parts/trouble";
 import { moment, some } from "../../parts/words";
 import { MuteForm, Mutes } from "./mutes";
+import { RemedyButtons } from "./remedy-buttons";
 
 /** Milliseconds between two requests, and the longest wait for a response. */
 const REFRESH = 2000;
@@ -89,11 +90,14 @@ function Check({ check }: { check: Schemas["HealthCheck"] }) {
       <p>Cause: {withCode(check.cause)}</p>
       <p>What to do: {withCode(check.remedy)}</p>
       <p className="subtle">{`${check.name}${check.host ? ` on ${check.host}` : ""}, since ${moment(check.since)}`}</p>
-      {administrator && (
-        <Button variant="link" isInline onClick={() => setMuting(true)}>
-          Mute
-        </Button>
-      )}
+      <div className="actions">
+        <RemedyButtons check={check} />
+        {administrator && (
+          <Button variant="link" isInline onClick={() => setMuting(true)}>
+            Mute
+          </Button>
+        )}
+      </div>
       {muting && <MuteForm check={check} onClose={() => setMuting(false)} />}
     </li>
   );

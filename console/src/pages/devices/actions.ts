@@ -35,6 +35,27 @@ export function useActions(
       };
       actions.push({ title: "Clear reservations", isDanger: true, onClick: () => ask(question) });
     }
+    if (device.live?.cluster) {
+      const question = {
+        title: `Release ${device.name} from its cluster?`,
+        lost: "The SAN no longer fences the cluster's nodes from this device. Continue only if the cluster is destroyed or has removed the disk: otherwise two nodes could write at once.",
+        act: "Release",
+        done: `Device ${device.name} released`,
+        type: device.name,
+        work: () => answerOf(client.DELETE("/api/v1/devices/{device}/cluster", { params: { path } })),
+      };
+      actions.push({ title: "Release from cluster", isDanger: true, onClick: () => ask(question) });
+    }
+    if (device.kind === "image" || device.kind === "block") {
+      const question = {
+        title: `Reset the changed-block tracking of ${device.name}?`,
+        lost: "The next backup reads the whole device. Do this after another program or host has written to it.",
+        act: "Reset tracking",
+        done: `Tracking of ${device.name} reset`,
+        work: () => answerOf(client.DELETE("/api/v1/devices/{device}/tracking", { params: { path } })),
+      };
+      actions.push({ title: question.act, onClick: () => ask(question) });
+    }
     const remove = (delete_file: boolean) => () =>
       answerOf(client.DELETE("/api/v1/devices/{device}", { params: { path, query: { delete_file } } })).then(onDeleted);
     const rbd = device.kind === "rbd";

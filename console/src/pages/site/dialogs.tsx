@@ -1,46 +1,16 @@
 /** The dialogs that create and change a site. */
 
-import { type ReactNode, useState } from "react";
-import { client, type Schemas } from "../../api/client";
-import { type Asked, answerOf } from "../../parts/act";
-import { FormDialog } from "../../parts/dialog";
-import { CheckField, LinesField, SelectField, TextField } from "../../parts/fields";
+import { useQuery } from "@tanstack/react-query";
+import { useState } from "react";
+import { client, requestTo } from "../../api/client";
+import { answerOf } from "../../parts/act";
+import { CheckField, ChoiceField, LinesField, SelectField, TextField } from "../../parts/fields";
 import { optionsOf, useForm } from "../../parts/form";
-import { allDone, Process } from "../../parts/process";
+import { useDiskFields } from "../../parts/mount-source";
 import type { Service } from "../../parts/site";
-
-type Report = Schemas["ProcessReport"];
-type Closable = { onClose: () => void };
-
-interface WorkflowProps extends Closable {
-  title: string;
-  about: string;
-  wrong?: boolean;
-  send: () => Asked<Report>;
-  children: ReactNode;
-}
-
-/** A form that ends with the report of its steps, because tokens work only once. */
-function Workflow({ title, send, children, ...dialog }: WorkflowProps) {
-  const [report, setReport] = useState<Report>();
-  const save = async () => {
-    if (!report) setReport(await answerOf(send()));
-    return Boolean(report);
-  };
-  const close = report && (allDone(report) ? "Done" : "Dismiss");
-  return (
-    <FormDialog {...dialog} title={title} save={close ?? title} done={Boolean(report)} onSave={save}>
-      {report ? <Process report={report} /> : children}
-    </FormDialog>
-  );
-}
-
-/** A token may be broken over several lines. */
-const tokensOf = (text: string) =>
-  text
-    .split(/(?<=^|\s)(?=sanctum-)/)
-    .map((token) => token.trim())
-    .filter(Boolean);
+import { followed } from "../../parts/task";
+import { Answered } from "../../parts/trouble";
+import { type Closable, tokensOf, Workflow } from "../../parts/workflow";
 
 const TOKENS = "One token for each host, from `sanctum site prepare` on that host.";
 
@@ -103,30 +73,66 @@ export function AddHosts({ onClose }: Closable) {
 export function AddPool({ services, onClose }: Closable & { services: Service[] }) {
   const hosts = services.filter(({ role }) => role === "san").map(({ host }) => host);
   const separate = hosts.find((host) => !services.some((one) => one.host === host && one.role === "node"));
-  const { values, bind } = useForm({ name: "", path: "", host: separate ?? hosts[0] ?? "" });
-  const body = { name: values.name.trim(), path: values.path.trim(), host: values.host };
+  const { values, bind } = useForm({
+    name: "",
+    type: "directory" as "directory" | "disk",
+    path: "",
+    host: separate ?? hosts[0] ?? "",
+  });
+  const { host } = values;
+  const [name, isDisk] = [values.name.trim(), values.type === "disk"];
+  const Request = requestTo(`${host}/san`);
+  const unused = useQuery({
+    queryKey: ["unused disks", host],
+    queryFn: () => answerOf(client.GET("/api/v1/host/mounts", { Request })),
+    enabled: isDisk,
+    staleTime: "static",
+    gcTime: 0,
+  });
+  const { fields, source } = useDiskFields(unused.data?.disks ?? [], host);
+  const path = isDisk ? `/srv/sanctum/${name}` : values.path.trim();
+  const send = async () => {
+    if (isDisk && source) {
+      const task = await answerOf(client.POST("/api/v1/host/mounts", { body: { name, source }, Request }));
+      await followed(task, () => {}, { Request });
+    }
+    return client.POST("/api/v1/site/pools", { body: { name, path, host } });
+  };
+  const isTaken = services.some(({ pools }) => pools.includes(name));
   return (
     <Workflow
       title="Create pool"
       about="The cluster creates the disks of VMs in a pool. They are unavailable while the pool's host is down."
-      wrong={!body.name || !body.path || !body.host}
-      send={() => client.POST("/api/v1/site/pools", { body })}
+      wrong={!name || isTaken || !host || !(isDisk ? source : path)}
+      send={send}
       onClose={onClose}
     >
-      <TextField label="Name" {...bind("name")} required />
+      <TextField label="Name" {...bind("name")} wrong={isTaken && "A pool has this name."} required />
       <SelectField
         label="Host"
         {...bind("host")}
         options={optionsOf(hosts)}
         wrong={!hosts.length && "The site has no SAN."}
       />
-      <TextField
-        label="Directory"
-        {...bind("path")}
-        placeholder="/srv/pool"
-        help="A new or empty directory."
-        required
+      <ChoiceField
+        label="Storage"
+        {...bind("type")}
+        options={[
+          ["directory", "A directory"],
+          ["disk", "An unused disk"],
+        ]}
       />
+      {isDisk ? (
+        <Answered of={unused}>{() => fields}</Answered>
+      ) : (
+        <TextField
+          label="Directory"
+          {...bind("path")}
+          placeholder="/srv/pool"
+          help="A new or empty directory."
+          required
+        />
+      )}
     </Workflow>
   );
 }

@@ -125,6 +125,16 @@ function Luns({ target, onAdd, onAsk }: { target: Target; onAdd: () => void; onA
         }),
       ),
   });
+  const protection = ({ number, read_only }: { number: number; read_only?: boolean }) => {
+    const request = { params: { path: { target: target.name, number } }, body: { read_only: !read_only } };
+    const act = read_only ? "Allow writes" : "Make read-only";
+    const lost = read_only ? "Initiators can then change its data." : "All writes to it fail from then on.";
+    const work = () => answerOf(client.PATCH("/api/v1/targets/{target}/luns/{number}", request));
+    return {
+      title: act,
+      onClick: () => onAsk({ title: `Change LUN ${number}?`, lost, act, done: `LUN ${number} changed`, work }),
+    };
+  };
   return (
     <Card>
       <CardTitle component="h2">LUNs</CardTitle>
@@ -142,7 +152,9 @@ function Luns({ target, onAdd, onAsk }: { target: Target; onAdd: () => void; onA
             },
             { title: "Access", cell: (lun) => (lun.read_only ? "Read-only" : "Read/write") },
           ]}
-          actions={(lun) => (operator ? [{ title: "Remove", isDanger: true, onClick: () => onAsk(removal(lun)) }] : [])}
+          actions={(lun) =>
+            operator ? [protection(lun), { title: "Remove", isDanger: true, onClick: () => onAsk(removal(lun)) }] : []
+          }
           empty="Add a LUN to present a device to initiators."
         />
         {operator && (

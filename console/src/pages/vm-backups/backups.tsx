@@ -64,8 +64,8 @@ export function Backups({ cluster, vm }: { cluster: Cluster; vm?: string }) {
     >
       {pools && !enabled ? (
         <Nothing title="No backup repository">
-          On the SAN, create a repository under Backups. Then edit the pool under Storage pools and select the
-          repository.
+          In a site, add one on the <a href="#/site">Site</a> page. Otherwise create a repository on the SAN under
+          Backups, then edit the pool under Storage pools and select it.
         </Nothing>
       ) : (
         <Answered of={backups}>
