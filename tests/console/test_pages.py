@@ -19,6 +19,7 @@ PAGES = {
     "/alerts": "Create alert",
     "/settings": "Active settings",
     "/people": "Create user",
+    "/maintenance": "Listen addresses",
     "/targets": "IQN",
     "/targets/new": "Alias",
     "/devices": "Image file",

@@ -52,13 +52,15 @@ class Guest:
         port: int | None = None,
         within: Within = list,
         taps: Sequence[str] = (),
+        devices: Sequence[str] = (),
     ) -> None:
         """`disk` becomes /dev/vda; `port` of this machine's loopback leads to the guest's port 3260; the guest reaches
-        what a program reaches that runs `within`, and `taps` there are its interfaces from eth1 on."""
+        what a program reaches that runs `within`, and `taps` there are its interfaces from eth1 on. `devices` are further options of QEMU."""
         self.name = name
         self.disk = disk
         self.port = port
         self.taps = taps
+        self.devices = devices
         self.directory = directory
         directory.mkdir(parents=True, exist_ok=True)
         self.console = directory / f"{name}-console.log"
@@ -93,7 +95,7 @@ class Guest:
             "-serial", f"file:{self.console}",
             "-chardev", f"socket,id=c0,path={self.channel_path}", "-serial", "chardev:c0",
             "-netdev", f"user,id=n0{forward}", "-device", "virtio-net-pci,netdev=n0,romfile=",
-            *cards, *drive, "-kernel", str(kernel.image), "-initrd", str(initrd),
+            *cards, *drive, *self.devices, "-kernel", str(kernel.image), "-initrd", str(initrd),
             # At the same addresses, QEMU knows a program's code again when it is run a second time.
             "-append", f"{ARGUMENTS} norandmaps",
         ]  # fmt: skip

@@ -32,7 +32,7 @@ chmod 755 /var/lib/sanctum
 cd /run/units
 for target in default multi-user basic shutdown exit; do printf '[Unit]\nDefaultDependencies=no\n' > $target.target; done
 printf '[Service]\nStandardOutput=append:/srv/log/%%N.log\n' > service.d/log.conf
-for unit in sanctum-san sanctum-node sanctum-witness sanctum-branch postgresql postgresql@ smbd nmbd; do
+for unit in sanctum-san sanctum-node sanctum-witness sanctum-branch sanctum-host postgresql postgresql@ smbd nmbd; do
     ln -s /lib/systemd/system/$unit.service .
 done
 # The kernel identifies a loop device by its file's path, and all hosts share the kernel.

@@ -37,6 +37,15 @@ _PLACEHOLDERS = {
 }
 
 
+def _use_ifupdown(booted: machine.Machine, number: int) -> None:
+    """Hands the NICs over to ifupdown. The desk is the default gateway."""
+    stanzas = [f"allow-hotplug eth{nic}\niface eth{nic} inet static\n\taddress {net}.{number}/24\n" for nic, net in enumerate(NETWORKS)]
+    if number != NUMBERS["desk"]:
+        stanzas[0] += f"\tgateway {NETWORKS[0]}.{NUMBERS['desk']}\n"
+    script = "cat >/etc/network/interfaces; mkdir -p /run/network; for nic in eth0 eth1 eth2; do ip -4 address flush $nic; ifup $nic; done"
+    booted.run(["sh", "-ec", script], stdin="\n".join(stanzas))
+
+
 class Site:
     """Boots each host when it is first needed."""
 
@@ -44,19 +53,23 @@ class Site:
         self.fabric = fabric
         self.switches = [fabric.switch(f"net{number}") for number in range(len(NETWORKS))]
         self.values: dict[str, str] = {}
+        #: Whether hosts boot as Debian installs them: ifupdown configures their NICs, and there is no bridge.
+        self.bare = False
         self._directory = directory
         self._cleanup = cleanup
         self._hosts: dict[str, Host] = {}
 
     def host(self, name: str, installed: bool = True) -> Host:
-        """A host. Nodes have the bridge `br0` in the client network."""
+        """A host. Unless the site is bare, nodes have the bridge `br0` in the client network."""
         if name not in self._hosts:
             booted = machine.Machine(self.fabric, name, self._directory)
             self._cleanup.callback(booted.power_off)
             node = booted.power_on()
             for network, switch in zip(NETWORKS, self.switches, strict=True):
                 switch.plug(node, f"{network}.{NUMBERS[name]}/24")
-            if name.startswith("node"):
+            if self.bare:
+                _use_ifupdown(booted, NUMBERS[name])
+            elif name.startswith("node"):
                 node.command("ip", "link", "add", "br0", "up", "type", "bridge", "forward_delay", "0")
                 node.command("ip", "link", "set", "dev", self.switches[0].plug(node).left.name, "master", "br0")
             names = "".join(f"{NETWORKS[0]}.{number} {host} {host}.example\n" for host, number in NUMBERS.items())

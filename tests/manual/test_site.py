@@ -1,12 +1,10 @@
 """The page about sites."""
 
 import json
-import re
 import shlex
 
 import pytest
 
-from console.window import browsers
 from harness import wait
 from manual import pages
 from manual.site import PASSWORD
@@ -15,7 +13,7 @@ from manual.test_cluster import owner
 from manual.test_vms import query
 
 SECONDS = 90
-SECTIONS = ("One server", "Two nodes and a SAN", "Add and remove hosts", "Manage all hosts", "Make a cluster a site")
+SECTIONS = ("Add and remove hosts", "Manage all hosts", "Make a cluster a site")
 SITE, SAN, NODE1, NODE2, HOST1 = "10.0.1.100", "10.0.1.10", "10.0.1.11", "10.0.1.12", "10.0.1.21"
 
 pytestmark = pytest.mark.timeout(600)
@@ -23,6 +21,10 @@ pytestmark = pytest.mark.timeout(600)
 
 def follow(site, section):
     return site.follow(pages.commands("site", section))
+
+
+def start(site, section):
+    return site.follow(pages.commands("getting-started", section))
 
 
 def add_user(host, name, role):
@@ -51,7 +53,7 @@ def test_every_example_is_in_a_tested_section():
 
 
 def test_three_hosts_have_one_sign_in_that_survives_a_failover(site):
-    assert len(follow(site, "Two nodes and a SAN")) <= 5
+    assert len(start(site, "Create the site and a VM")) <= 5
     first, second, san, desk = (site.host(name) for name in ("node1", "node2", "san1", "desk"))
     services = {("node1", "node"), ("node1", "san"), ("node2", "node"), ("node2", "san"), ("san1", "san")}
     wait_until_online(first, services)
@@ -118,14 +120,15 @@ def test_three_hosts_have_one_sign_in_that_survives_a_failover(site):
 
 
 def test_one_server_grows_and_only_current_nodes_administer(site):
-    outputs = follow(site, "One server")
+    site.bare = True
+    outputs = start(site, "One server")
     assert len(outputs) == 2
     node = site.host("node1")
     assert problems(node) == []
-    running = node.check("pgrep -o -f '[q]emu-system.*web'")
-    node.check("sanctum vm snapshot web 'Before update' --yes")
-    assert "Before-update" in node.check("sanctum vm snapshot list web")
-    node.check("sanctum vm delete-snapshot web 'Before update'")
+    running = node.check("pgrep -o -f '[q]emu-system.*mail'")
+    node.check("sanctum vm snapshot mail 'Before update' --yes")
+    assert "Before-update" in node.check("sanctum vm snapshot list mail")
+    node.check("sanctum vm delete-snapshot mail 'Before update'")
     node.check("sanctum site create office --pool-path /srv/pool")
     assert "office" in refusal(node, "site create other")
     for path, reason in (("/etc/pool", "system directory"), ("/srv", "not empty"), ("pool", "absolute")):
@@ -136,7 +139,7 @@ def test_one_server_grows_and_only_current_nodes_administer(site):
     node.check(f"sanctum site add {witness.check('sanctum site prepare --branch').split()[1]}")
     services = {(host, role) for host in ("node1", "node2") for role in ("node", "san")}
     wait_until_online(node, services | {("host1", "witness"), ("host1", "branch")})
-    assert node.check("pgrep -o -f '[q]emu-system.*web'") == running
+    assert node.check("pgrep -o -f '[q]emu-system.*mail'") == running
     assert {one["name"] for one in query(node, "cluster pool list")} == {"main", "fast"}
     assert "pool fast" in refusal(node, "site remove node2 --yes")
     node.check("sanctum branch status --on host1")
@@ -180,11 +183,12 @@ def test_grants_give_no_rights_until_the_cluster_becomes_a_site(site):
     assert not key.administers(SAN, 7260)
 
 
-def test_long_a_restored_site_manages_its_hosts_again(site):
-    follow(site, "Two nodes and a SAN")
+def test_long_a_site_is_restored_from_its_daily_backup_and_manages_its_hosts_again(site):
+    start(site, "Create the site and a VM")
+    start(site, "Back up")
     node, san = site.host("node1"), site.host("san1")
-    node.check(f"echo {PASSWORD} > phrase && sanctum cluster backup site.backup --passphrase-file phrase")
-    backup = (node.home / "site.backup").read_bytes()
+    san.check("sanctum backup get-config office site.backup")
+    backup = (san.home / "site.backup").read_bytes()
     for name in ("node1", "node2"):
         site.wipe(name)
     node = site.host("node1")
@@ -198,6 +202,7 @@ def test_long_a_restored_site_manages_its_hosts_again(site):
     node.check(f"sanctum site create office --host {san.check('sanctum site prepare')}")
     wait_until_online(node, {("node1", "node"), ("node1", "san"), ("node2", "node"), ("node2", "san"), ("san1", "san")})
     node.check("sanctum vm create web --disk 8M --memory 64M")
+    node.check("sanctum site backup run")
 
 
 def test_a_san_and_a_node_that_were_set_up_separately_run_a_vm(site):
@@ -212,40 +217,3 @@ def test_a_san_and_a_node_that_were_set_up_separately_run_a_vm(site):
     assert owner(site, "web") == "node1"
     assert query(host, "cluster pool list")[0]["sans"] == ["node1-san"]
     assert "is a node" in refusal(host, "site prepare --witness")
-
-
-def test_the_console_creates_and_manages_a_site(site, tmp_path):
-    node, desk = site.host("node1"), site.host("desk")
-    link = re.search(r"https://\S+", node.check("sanctum site prepare 2>&1"))[0]
-    token = site.host("san1").check("sanctum site prepare --san --pool-path /srv/pool")
-    with browsers(desk.machine.node, tmp_path, f"https://{NODE1}:7260") as people:
-        window = people.window(width=1366, height=768)
-        window.page.goto(link)
-        window.type("User name", "anna")
-        window.type("Password", PASSWORD)
-        window.press("Create administrator")
-        window.press("Site")
-        window.press("Create site")
-        window.type("Name", "office")
-        window.type("Other hosts", token)
-        window.type("Pool directory", "/srv/pool")
-        window.confirm("Create site")
-        window.named("Done").click(timeout=30_000)
-        window.sees("pool main")
-        window.misses("Unavailable")
-        window.picture("site", 768)
-        assert window.barriers() == []
-
-        window.press("CHAP accounts")
-        window.page.wait_for_url("**/?on=san1/san#/chap")
-        site.host("san1").check("sanctum lun create only-on-san1 --size 8M --network 10.0.2.0/24")
-        window.press("Targets")
-        window.sees("only-on-san1")
-        window.choose("Managed host", "node1 (SAN)")
-        window.sees("No targets")
-        window.press("Events")
-        window.sees("anna", within="table")
-        window.sees("node1-san", within="table")
-        window.open("/devices")
-        window.sees("only-on-san1")
-        assert window.unforeseen("/cluster") == []

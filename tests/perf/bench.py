@@ -34,6 +34,7 @@ from perf import (  # noqa: E402
     hashing,
     hosted_cache,
     previous,
+    site_console,
     snapshots,
     vm_disks,
     vm_images,
@@ -109,8 +110,8 @@ def gateways(options: argparse.Namespace) -> dict[str, Measuring]:
 
 
 def vms(options: argparse.Namespace) -> dict[str, Measuring]:
-    """Import and clones."""
-    return _select(options, [], {"import": vm_images.measure_import, "clones": vm_images.measure_clones})
+    """Import, clones and the web console."""
+    return _select(options, [], {"import": vm_images.measure_import, "clones": vm_images.measure_clones, "console": site_console.measure})
 
 
 def earlier_build(options: argparse.Namespace) -> dict[str, Measuring]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import shutil
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from guest import image, setting
@@ -89,17 +89,32 @@ def _initrd(path: Path, modules: Sequence[str]) -> Path:
 
 
 @contextlib.contextmanager
+def installed(
+    context: Context, tree: Tree, modules: Sequence[str] = (), within: Within = list, taps: Sequence[str] = (), devices: Sequence[str] = ()
+) -> Iterator[Callable[[], Guest]]:
+    """The tree as a disk. Each call of the result cuts the power of the previous guest, and boots the disk."""
+    disk = _disk(tree, context.directory / "root.img")
+    initrd = _initrd(context.directory / "initrd.cpio", modules)
+    with contextlib.ExitStack() as power:
+
+        def boot() -> Guest:
+            power.close()
+            port = ports.free_port("127.0.0.1")
+            guest = Guest(setting.debian_kernel(), initrd, context.directory, "units", disk, port, within, taps, devices)
+            power.callback(guest.close)
+            guest.attach(_BOOT_SECONDS)
+            return guest
+
+        try:
+            yield boot
+        finally:
+            disk.unlink()
+
+
+@contextlib.contextmanager
 def booted(
     context: Context, tree: Tree, modules: Sequence[str] = (), within: Within = list, taps: Sequence[str] = ()
 ) -> Iterator[Guest]:
     """The tree as a machine; its port 3260 is `guest.port` of this one."""
-    disk = _disk(tree, context.directory / "root.img")
-    initrd = _initrd(context.directory / "initrd.cpio", modules)
-    port = ports.free_port("127.0.0.1")
-    guest = Guest(setting.debian_kernel(), initrd, context.directory, "units", disk, port, within, taps)
-    try:
-        guest.attach(_BOOT_SECONDS)
-        yield guest
-    finally:
-        guest.close()
-        disk.unlink()
+    with installed(context, tree, modules, within, taps) as boot:
+        yield boot()
