@@ -19,7 +19,7 @@ PAGES = {
     "/alerts": "Create alert",
     "/settings": "Active settings",
     "/people": "Create user",
-    "/maintenance": "Listen addresses",
+    "/maintenance": "Maintenance",
     "/targets": "IQN",
     "/targets/new": "Alias",
     "/devices": "Image file",

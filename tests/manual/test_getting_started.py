@@ -26,6 +26,8 @@ def test_every_example_is_in_a_tested_section():
 def test_three_bare_hosts_reach_a_restored_vm(site):
     site.bare = True
     site.host("desk")
+    for address, reason in (("10.0.1.30/24", "MAC address"), ("10.0.1.11/24", "this host"), ("10.9.9.9/24", "10.9.9.9")):
+        assert reason in refusal(site.host("node1"), f"site create office --address {address}")
     assert len(start(site, "Create the site and a VM")) <= 5
     node, second, san = (site.host(name) for name in ("node1", "node2", "san1"))
     assert addresses(node)["br0"] == ["10.0.1.11/24"]
@@ -67,6 +69,8 @@ def test_three_bare_hosts_reach_a_restored_vm(site):
     assert "12" in refusal(node, "site backup set nas --passphrase-file short")
     assert "no SAN" in refusal(node, "site backup set other --passphrase-file phrase")
     assert "password" in refusal(node, "site add-repository nas --path /srv/backup --password-file short")
+    assert "in pool main" in refusal(node, "site add-repository bad --path /srv/pool/backup --password-file phrase")
+    node.check("sanctum site add-repository nas --path /srv/backup/ --password-file phrase")
     assert query(node, "site backup show")["repository"] == "nas"
     node.check("sanctum site add-pool second --path /srv/second")
     assert [pool["repositories"] for pool in query(node, "cluster pool list")] == [["nas"], ["nas"]]

@@ -10,6 +10,7 @@ import { useForm } from "../parts/form";
 import { useDialog } from "../parts/job";
 import { save } from "../parts/save";
 import { Section } from "../parts/section";
+import { useMay } from "../parts/session";
 import { Answered } from "../parts/trouble";
 import { View } from "../parts/view";
 import { listensOf } from "../parts/words";
@@ -21,6 +22,7 @@ const PORT = 7260;
 export default function Maintenance() {
   const host = api.useQuery("get", "/api/v1/host");
   const act = useAct();
+  if (!useMay("administrator")) return <View title="Maintenance">This page is for administrators.</View>;
   const bundle = () =>
     act("Support bundle downloaded. It has no secrets, but names and addresses.", async () => {
       const files = Object.entries(await answerOf(client.GET("/api/v1/host/support-bundle")));

@@ -10,3 +10,6 @@ pub(crate) const VOTERS_POLL: Duration = Duration::from_millis(100);
 
 /// How long a restore waits for the added nodes before it starts the roles.
 pub(crate) const RESTORED_NODES_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How long the creation of a site waits for another owner of its address to answer.
+pub(crate) const ADDRESS_PROBE_TIME: Duration = Duration::from_millis(600);

@@ -1,13 +1,60 @@
-//! The initial purposes of a new cluster's networks.
+//! The networks of a new cluster: their initial purposes, and checks of its address and bridges.
 
 use std::net::{IpAddr, SocketAddr};
 
 use cluster::model::{Network, NetworkRole};
 use cluster::{Command, State};
+use node::net::{Net, NetError};
 use node::node::Node;
 
 use crate::members::look;
 use crate::progress::Progress;
+
+/// Refuses an address that this host could not take.
+pub(crate) async fn check_free(address: IpAddr) -> Result<(), crate::Error> {
+    let owner = async {
+        let net = Net::open()?;
+        if net
+            .interfaces()
+            .await?
+            .iter()
+            .flat_map(|one| &one.addresses)
+            .any(|own| own.addr() == address)
+        {
+            return Ok(Some("this host".to_owned()));
+        }
+        Ok(net
+            .probe(address, crate::limits::ADDRESS_PROBE_TIME)
+            .await?
+            .map(|mac| format!("the host with the MAC address {mac}")))
+    };
+    let reason = match owner.await {
+        Ok(Some(owner)) => format!("{owner} has it"),
+        Ok(None) | Err(NetError::NoEthernet { .. }) => return Ok(()),
+        Err(error) => error.to_string(),
+    };
+    Err(crate::Error::Site(
+        format!("the site cannot use the address {address}: {reason}"),
+        "give a free address in the network of the nodes",
+    ))
+}
+
+/// Says if the nodes have bridges, but none in common.
+pub(crate) fn advise_on_bridges(node: &Node, progress: &mut Progress) {
+    let all = look(node, |state| {
+        Vec::from_iter(
+            state
+                .nodes
+                .values()
+                .filter_map(|one| Some(one.capacity.as_ref()?.bridges.clone())),
+        )
+    });
+    let mut names = all.iter().flatten().peekable();
+    if names.peek().is_some() && !names.any(|name| all.iter().all(|bridges| bridges.contains(name)))
+    {
+        progress.advise("no bridge has the same name on all nodes, so VMs cannot fail over; fix that with `sanctum host network`");
+    }
+}
 
 /// Marks the networks with iSCSI portals as storage networks, except those that clients use.
 pub(crate) async fn mark_storage(node: &Node, portals: &[SocketAddr], progress: &mut Progress) {

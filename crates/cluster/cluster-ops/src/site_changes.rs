@@ -33,6 +33,14 @@ pub async fn create(
     }
     pool.as_ref()
         .map_or(Ok(()), |pool| check_path(&pool.path))?;
+    if host
+        .node()
+        .is_none_or(|node| look(&node, |state| state.settings.addresses.is_empty()))
+    {
+        for address in lifecycle::parse_addresses(new.addresses)? {
+            networks::check_free(address.addr()).await?;
+        }
+    }
     let guests = contact_all(host, &new.node_tokens).await?;
     let is_new = host.node().is_none();
     let node = match host.node() {
@@ -184,6 +192,7 @@ async fn add_all(
         add_service(node, guest, host, progress).await;
     }
     choose_witness(host, node, progress).await;
+    networks::advise_on_bridges(node, progress);
     portals
 }
 

@@ -78,15 +78,17 @@ impl Mounts {
         let existing = fstab::entries()?
             .into_iter()
             .find(|entry| entry.path == path);
-        if existing.is_none() {
-            prepare_mount_point(&path)?;
-        }
+        let new_point = existing.is_none().then(|| path.clone());
+        new_point.as_deref().map_or(Ok(()), prepare_mount_point)?;
         let entry = match source {
             MountSource::Disk { disk, destroy_data } => {
                 add_disk(path, disk, destroy_data.as_deref(), existing, san)
             }
             MountSource::Share(share) => self.add_share(path, share, existing.as_ref(), san),
         };
+        if let (Err(_), Some(point)) = (&entry, new_point) {
+            let _ = fs::remove_dir(point);
+        }
         Ok(entry?.view())
     }
 

@@ -144,7 +144,7 @@ impl Network {
             self.roll_back(&mut state, &problem.what);
             return Err(
                 problem!(Refused, "{}", state.undone.clone().unwrap_or_default())
-                    .next("check the cables, the switch and `journalctl -u sanctum-host`"),
+                    .next("see `journalctl -u sanctum-host`; if an address did not return, check the cables and the switch"),
             );
         }
         view(&state)

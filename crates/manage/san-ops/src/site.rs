@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use api::Result;
 use api::backup::{BackupInfo, Location, Repository};
 use api::host_setup::{MOUNTS, MountSource, NewMount};
 use api::pools::{NewPool, PoolChange};
 use api::schedule::Retention;
 use api::site::NewSiteRepository;
 use api::task::{Task, TaskKind};
+use api::{Result, problem};
 use changes::{Admin, By};
 use host_ops::host_setup;
 use node::site::SitePool;
@@ -93,10 +93,14 @@ pub async fn add_repository(ops: SanOps, cluster: String, shared: SharedReposito
     } else if let (Location::Directory(path), Some(false)) =
         (repository.settings.destination(), repository.existing)
     {
-        host_setup::claim_directory(&ops, path.to_owned()).await;
+        check_directory(&ops, path)?;
+        if backup_jobs::repository(&ops, &name).is_err() {
+            host_setup::claim_directory(&ops, path.to_owned()).await;
+        }
     }
     if let Ok(known) = backup_jobs::repository(&ops, &name)
-        && known.location == repository.settings.location
+        && known.location.trim_end_matches('/')
+            == repository.settings.location.trim_end_matches('/')
     {
         if !repository.replace {
             repository.settings = Repository {
@@ -124,6 +128,32 @@ pub async fn add_repository(ops: SanOps, cluster: String, shared: SharedReposito
         requests::pools::change(Admin::clone(&ops), pool.name, by.clone(), change).await?;
     }
     Ok(())
+}
+
+/// Refuses a directory for a new repository that is probably a mistake.
+fn check_directory(ops: &SanOps, path: &Path) -> Result<()> {
+    let shown = path.display().to_string();
+    if shown.starts_with("//") {
+        return Err(
+            problem!(InvalidRequest, "{shown} is a share, not a directory")
+                .next("give it with `--share`"),
+        );
+    }
+    let current = ops.current()?;
+    let is_around = |pool: &&Pool| {
+        pool.path
+            .as_ref()
+            .is_some_and(|directory| path.starts_with(directory))
+    };
+    match current.document.iscsi.pools.iter().find(is_around) {
+        Some(pool) => Err(problem!(
+            Refused,
+            "{shown} is in pool {}, so the backups would be lost with it",
+            pool.name
+        )
+        .next("choose a share, or a directory on another disk")),
+        None => Ok(()),
+    }
 }
 
 /// Starts a step of the site's configuration backup.

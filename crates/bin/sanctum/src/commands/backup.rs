@@ -360,6 +360,18 @@ async fn list(
 ) -> Result<(), Failure> {
     let (mut backups, mut result) = (Vec::new(), Ok(()));
     let names = names(context, repository).await?;
+    if names.is_empty()
+        && context.output.format == Format::Table
+        && context
+            .client
+            .site()
+            .await
+            .is_ok_and(|site| site.managed_by.is_some())
+    {
+        eprintln!(
+            "note: this host has no repository; see `sanctum vm backup list`, or add `--on HOST` for another SAN"
+        );
+    }
     for name in &names {
         let listed = progress::waiting(
             &format!("read repository {name}"),

@@ -230,7 +230,7 @@ fn parse_address(links: &[Link], text: &str) -> Result<IpNet> {
 pub(super) fn check(change: &LinkChange, links: &[Link]) -> Result<()> {
     match change {
         LinkChange::Bridge { name, port } if topmost(links, port)?.kind != "bridge" => check_new(links, name),
-        LinkChange::Bridge { port, .. } => Err(problem!(InvalidRequest, "{port} is already a bridge")),
+        LinkChange::Bridge { port, .. } => Err(problem!(InvalidRequest, "{port} is already a bridge").next(format!("use it, or remove it with `sanctum host network remove {port}`"))),
         LinkChange::Bond { name, members, .. } => check_new(links, name).and_then(|()| check_members(links, members)),
         LinkChange::Vlan { id: 0 | 4095.., .. } => Err(problem!(InvalidRequest, "the VLAN ID must be from 1 to 4094")),
         LinkChange::Vlan { name, parent, .. } => free(links, parent).and_then(|_| check_new(links, name)),

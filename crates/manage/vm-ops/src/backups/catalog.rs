@@ -137,7 +137,7 @@ pub(super) fn not_granted(pool: Option<&str>, name: Option<&str>) -> Problem {
         None => format!("no backup repository is granted to {to}"),
     };
     Problem::new(Code::NotFound, what)
-        .next("on the SAN, create one with `sanctum backup repository create`, and run `sanctum pool set POOL --repository NAME`")
+        .next("in a site, run `sanctum site add-repository`; otherwise, on the SAN, create one with `sanctum backup repository create`, and run `sanctum pool set POOL --repository NAME`")
 }
 
 /// A backup with the pools that reach it.

@@ -126,13 +126,14 @@ impl Network {
             ))?;
             decide(context, &network, keep).await
         } else {
-            context.output.done(&network, &format!("the change is in effect, and is undone in {seconds} s unless you run `sanctum host network confirm`"))
+            context.output.done(&network, &format!("the change is in effect, and is undone in {seconds} s unless you run `sanctum host network confirm` for the same host"))
         }
     }
 }
 
 fn pending_id(network: &HostNetwork) -> Result<u64, Problem> {
-    let none = Problem::new(Code::NotFound, "no network change awaits a confirmation");
+    let none = Problem::new(Code::NotFound, "no network change awaits a confirmation")
+        .next("for another host, add `--on HOST`");
     network
         .pending
         .as_ref()
