@@ -14,12 +14,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use icu_normalizer::ComposingNormalizerBorrowed;
 use parking_lot::RwLock;
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, open, openat2};
 use rustix::io::Errno;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use unicode_normalization::UnicodeNormalization;
 
 use super::acl::{Acls, Object};
 use super::listing::Listings;
@@ -347,9 +347,7 @@ pub(crate) fn is_hidden(name: &OsStr) -> bool {
 
 /// The form of a name in which letter case and Unicode normal form make no difference.
 pub(crate) fn folded(name: &str) -> String {
-    let lower = name.to_lowercase();
-    let composed = ComposingNormalizerBorrowed::new_nfc().normalize(&lower);
-    composed.into_owned()
+    name.to_lowercase().nfc().collect()
 }
 
 /// Finds the entry that differs from `name` only in letter case or normal form: of several, the first in byte order.
