@@ -201,15 +201,20 @@ pub const MOUNTS: &str = "/srv/sanctum";
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum MountSource {
     /// A local disk. It is formatted, unless Sanctum has done that before.
-    Disk {
-        /// Its name, path or serial number.
-        disk: String,
-        /// Its serial number. Required if the disk has data, which is then destroyed.
-        #[serde(default)]
-        destroy_data: Option<String>,
-    },
+    Disk(LocalDisk),
     /// An SMB or NFS share.
     Share(NetworkShare),
+}
+
+/// A local disk to mount.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct LocalDisk {
+    /// Its name, path or serial number.
+    pub disk: String,
+    /// Its serial number. Required if the disk has data, which is then destroyed.
+    #[serde(default)]
+    pub destroy_data: Option<String>,
 }
 
 /// An SMB or NFS share.

@@ -11,7 +11,9 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
-use api::host_setup::{HostMount, HostMounts, MOUNTS, MountSource, NetworkShare, NewMount};
+use api::host_setup::{
+    HostMount, HostMounts, LocalDisk, MOUNTS, MountSource, NetworkShare, NewMount,
+};
 use api::{Result, problem};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -81,7 +83,7 @@ impl Mounts {
         let new_point = existing.is_none().then(|| path.clone());
         new_point.as_deref().map_or(Ok(()), prepare_mount_point)?;
         let entry = match source {
-            MountSource::Disk { disk, destroy_data } => {
+            MountSource::Disk(LocalDisk { disk, destroy_data }) => {
                 add_disk(path, disk, destroy_data.as_deref(), existing, san)
             }
             MountSource::Share(share) => self.add_share(path, share, existing.as_ref(), san),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use api::host_setup::{
-    HostMounts, HostNetwork, LinkChange, MOUNTS, MountSource, NewMount, RunDoctor,
+    HostMounts, HostNetwork, LinkChange, LocalDisk, MOUNTS, MountSource, NewMount, RunDoctor,
 };
 use api::task::{ObjectType, Task, TaskKind};
 use api::view::ServiceRole;
@@ -83,7 +83,7 @@ pub async fn mounts(admin: Admin) -> Result<HostMounts> {
 #[boxed::future]
 pub async fn add_mount(admin: Admin, by: By, new: NewMount) -> Result<Task> {
     let (what, objects) = match &new.source {
-        MountSource::Disk { disk, .. } => (
+        MountSource::Disk(LocalDisk { disk, .. }) => (
             format!("format and mount disk {disk}"),
             vec![ObjectType::Disk.named(disk)],
         ),

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use api::host_setup::{MountSource, NetworkShare, NewMount};
+use api::host_setup::{LocalDisk, MountSource, NetworkShare, NewMount};
 use clap::{ArgGroup, Subcommand};
 
 use crate::cli::Context;
@@ -68,7 +68,7 @@ impl Command {
                 };
                 let password = user.as_ref().map(ask).transpose()?;
                 let source = match disk {
-                    Some(disk) => MountSource::Disk { disk, destroy_data },
+                    Some(disk) => MountSource::Disk(LocalDisk { disk, destroy_data }),
                     None => MountSource::Share(NetworkShare {
                         address: share.unwrap_or_default(),
                         user,

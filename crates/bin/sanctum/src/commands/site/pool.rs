@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use api::host_setup::{MOUNTS, MountSource, NewMount};
+use api::host_setup::{LocalDisk, MOUNTS, MountSource, NewMount};
 use api::site::NewSitePool;
 use api::view::ServiceRole;
 use clap::{ArgGroup, Args};
@@ -68,7 +68,7 @@ impl AddPool {
             }
             let new = NewMount {
                 name: name.clone(),
-                source: MountSource::Disk { disk, destroy_data },
+                source: MountSource::Disk(LocalDisk { disk, destroy_data }),
             };
             let client = client.clone().forwarded(san);
             progress::follow(&client, client.add_host_mount(&new).await?).await?;
