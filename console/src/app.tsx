@@ -169,7 +169,7 @@ function Head({ session }: { session: Schemas["Session"] }) {
       </MastheadMain>
       <MastheadContent>
         <Toolbar>
-          <ToolbarContent alignItems="center" rowWrap={{ default: "wrap" }}>
+          <ToolbarContent alignItems="center">
             <ToolbarItem>{host}</ToolbarItem>
             {site && (
               <ToolbarItem>
