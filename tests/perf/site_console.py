@@ -29,7 +29,7 @@ def _large_site() -> Iterator[Desk]:
         first.check(f"echo {PASSWORD} | sanctum user create anna --role administrator --password-stdin")
         for number in range(2, NODES + 1):
             first.check(f"sanctum site add {site.host(f'node{number}').check('sanctum site prepare')}")
-        first.check("sanctum vm create base --disk 1M --memory 64M --nic br0 --no-start && sanctum vm template base")
+        first.check("sanctum vm create base --disk 1M --memory 64M --nic br0 --offline && sanctum vm template base")
         for start in range(1, VMS, 10):
             first.check(f"sanctum vm clone base {' '.join(f'vm{number}' for number in range(start, min(start + 10, VMS)))}")
         desk = site.host("desk").machine.node
