@@ -45,7 +45,7 @@ function read(text: string, like: Value): Value {
   );
 }
 
-/** Replaces or removes a resource, unless somebody else has changed it since `was` was read. */
+/** Replaces or removes a resource, unless another user has changed it since `was` was read. */
 export async function saveResource(role: string, name: string, was?: Resource, resource?: object) {
   const { data: now, headers } = await versioned(client.GET("/api/v1/cluster"));
   const text = now.roles.find((one) => one.name === role)?.role;

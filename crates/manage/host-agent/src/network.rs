@@ -193,7 +193,7 @@ impl Network {
         }
     }
 
-    /// Copies the files that somebody has edited since the change, because the undo replaces them. Returns a note on that.
+    /// Copies the files that were edited since the change, because the undo replaces them. Returns a note on that.
     fn save_edits(&self, plan: &Plan) -> String {
         let save = |(path, before): (&PathBuf, &Option<String>)| {
             let text = tool::read(path)
