@@ -60,7 +60,7 @@ node::routes! {
     /// The task with this number. With a version, waits a limited time for a later one.
     TASK: NodeOrSite "task" ((u64, Option<u64>)) -> Result<Task, Problem>;
     /// Cancels the task with this number.
-    CANCEL_TASK: NodeOrSite "cancel-task" (u64) -> Result<Task, Problem>;
+    CANCEL_TASK: NodeOrSite "cancel-task" ((u64, String)) -> Result<Task, Problem>;
     /// Adds a backup repository to a managed SAN.
     REPOSITORY: Site "site-repository" (site::SharedRepository) -> Result<(), Problem>;
     /// The unencrypted content of a service's configuration backup, and what that lacks.

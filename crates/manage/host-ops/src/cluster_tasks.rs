@@ -1,8 +1,9 @@
 //! Lists, shows and cancels the tasks of all nodes and managed services, and lists their events. Each stores its own.
 
 use api::site::HostEvents;
-use api::task::{HostTasks, Task};
+use api::task::{HostTasks, ObjectType, Task, TaskKind, TaskState};
 use api::{Result, problem};
+use changes::By;
 use cluster_ops::members::look;
 use cluster_ops::site::{Service, services};
 use futures_util::future::join_all;
@@ -25,7 +26,8 @@ pub fn summaries(ops: &HostOps) -> Vec<Task> {
     ops.tasks().list().into_iter().map(summary).collect()
 }
 
-fn own_name(ops: &HostOps) -> String {
+/// The name of this service in task IDs.
+pub fn own_name(ops: &HostOps) -> String {
     ops.cluster().node().map_or_else(
         || ops.cluster().options().name,
         |node| node.name().to_owned(),
@@ -104,11 +106,26 @@ pub async fn show(ops: &HostOps, host: &str, id: u64, after: Option<u64>) -> Res
 
 /// Asks a task of `host` to end.
 #[boxed::future]
-pub async fn cancel(ops: &HostOps, host: &str, id: u64) -> Result<Task> {
-    if host.eq_ignore_ascii_case(&own_name(ops)) {
-        return ops.tasks().cancel(id);
+pub async fn cancel(ops: &HostOps, by: &By, host: &str, id: u64) -> Result<Task> {
+    let Task { kind, objects, .. } = show(ops, host, id, None).await?;
+    if kind == TaskKind::Verify && objects.iter().any(|it| it.r#type == ObjectType::Cluster) {
+        by.needs_admin("cancel a validation", "ask an administrator")?;
     }
-    call(ops, host, peer_api::CANCEL_TASK, &id, CALL_TIME_MAX).await?
+    if host.eq_ignore_ascii_case(&own_name(ops)) {
+        return cancel_own(ops, by, id);
+    }
+    let request = (id, format!("{} via {}", by.caller.name, own_name(ops)));
+    call(ops, host, peer_api::CANCEL_TASK, &request, CALL_TIME_MAX).await?
+}
+
+/// Asks a task of this service to end, and records the user.
+pub fn cancel_own(ops: &HostOps, by: &By, id: u64) -> Result<Task> {
+    let task = ops.tasks().cancel(id)?;
+    if task.state == TaskState::Running {
+        let what = format!("asked to cancel the task: {}", task.what);
+        ops.record(by, "task-cancelled", &format!("task {id}"), what);
+    }
+    Ok(task)
 }
 
 async fn call<Q: Serialize + Sync, A: DeserializeOwned>(

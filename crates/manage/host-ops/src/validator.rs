@@ -245,12 +245,13 @@ async fn carry_out(
     if let Ok(Err(error)) = kept {
         tracing::warn!(%error, "cannot save the validation report");
     }
-    running.conclude(&format!(
-        "see `sanctum cluster report show {id}`: {}",
-        report.verdict.word()
-    ));
+    let next = format!("see `sanctum cluster report show {id}`");
+    running.conclude(&format!("{next}: {}", report.verdict.word()));
     sender.send_modify(|run| run.report = Some(value));
-    Ok(())
+    match report.fails() {
+        true => Err(problem!(Refused, "the validation did not pass").next(next)),
+        false => Ok(()),
+    }
 }
 
 /// Tests whether a third-party array can fence a disk of this node's cluster.

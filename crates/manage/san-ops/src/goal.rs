@@ -35,8 +35,9 @@ pub(crate) enum Goal {
     Snapshot { devices: Vec<String>, name: String },
     /// A device is rolled back to a snapshot. True once that has begun: the data path finishes it after a restart.
     RollBack(String, String, bool),
-    /// This repository has a backup of each device, from a time within the range of milliseconds.
-    Backup(String, Vec<String>, RangeInclusive<i64>),
+    /// This repository has a backup of each device, from a time within the range of milliseconds. The earlier backups
+    /// with these IDs do not count.
+    Backup(String, Vec<String>, RangeInclusive<i64>, Vec<String>),
     /// This repository lacks the backups with these IDs. The next prune frees any space that is left.
     NoBackups(String, Vec<String>),
     /// This repository had a known fault, and now has none.

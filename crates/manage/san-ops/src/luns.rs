@@ -35,23 +35,20 @@ pub async fn create(ops: SanOps, by: By, new: LunSetup) -> Result<LunCreation> {
         None => None,
     };
     let rules = rules(&initiators, &new.networks)?;
-    plan.target.shared |=
-        matches!(new.device.backing, NewBacking::Rbd(_)) && plan.target.luns.is_empty();
-    if before.is_some() {
-        existing::plan(&mut plan, &rules)?;
-    } else {
-        plan.target.access = rules;
-        plan.target
-            .authentication
-            .accounts
-            .extend(plan.user.clone());
-    }
-    plan.target.luns.push(Lun {
-        number: plan.lun,
-        device: device.clone(),
-        read_only: false,
+    let is_rbd = matches!(new.device.backing, NewBacking::Rbd(_));
+    let (device, exists, start) = (device.clone(), before.is_some(), plan.clone());
+    let add_lun = move |target: &Target| {
+        let mut plan = start.clone();
+        plan.target.clone_from(target);
+        plan.target.shared |= is_rbd && target.luns.is_empty();
+        add_to(plan, device.clone(), &rules, exists)
+    };
+    let plan = add_lun(&plan.target)?;
+    let promised = (plan.lun, plan.user.clone());
+    let extend = std::sync::Arc::new(move |target: &Target| {
+        let plan = add_lun(target).ok()?;
+        ((plan.lun, plan.user) == promised).then_some(plan.target)
     });
-    plan.target.luns.sort_by_key(|lun| lun.number);
     let generated = account
         .as_ref()
         .filter(|_| new.chap.as_ref().is_some_and(|chap| chap.secret.is_none()));
@@ -65,6 +62,7 @@ pub async fn create(ops: SanOps, by: By, new: LunSetup) -> Result<LunCreation> {
     let exposure = Exposure {
         before,
         after: plan.target,
+        extend,
         account,
     };
     let started = devices::create(ops.clone(), by, new.device, Some(exposure)).await?;
@@ -79,6 +77,23 @@ pub async fn create(ops: SanOps, by: By, new: LunSetup) -> Result<LunCreation> {
         warnings,
         connection,
     })
+}
+
+/// Adds the LUN and its access rules to the plan's target.
+fn add_to(mut plan: Plan, device: String, rules: &[AccessRule], exists: bool) -> Result<Plan> {
+    if exists {
+        existing::plan(&mut plan, rules)?;
+    } else {
+        plan.target.access = rules.to_vec();
+        plan.target.authentication.accounts = Vec::from_iter(plan.user.clone());
+    }
+    plan.target.luns.push(Lun {
+        number: plan.lun,
+        device,
+        read_only: false,
+    });
+    plan.target.luns.sort_by_key(|lun| lun.number);
+    Ok(plan)
 }
 
 /// The commands that connect an initiator to a target.

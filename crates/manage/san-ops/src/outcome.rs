@@ -4,6 +4,7 @@ use api::{Code, Problem, Result, problem};
 use iscsi_target::provision::{self};
 use san_config::Backing;
 use san_config::snapshot::SnapshotState;
+use tasks::Running;
 
 use crate::backups::has_fault;
 use crate::ceph_access::retry;
@@ -14,12 +15,13 @@ use crate::{SanOps, limits, pools, snapshots};
 /// Ends the interrupted tasks of this crate in the background.
 pub fn resume_tasks(ops: &SanOps) {
     ops.tasks()
-        .resume(|goal, _| Box::pin(check(ops.clone(), goal)));
+        .resume(|goal, running| Box::pin(check(ops.clone(), goal, running)));
 }
 
-pub(crate) async fn check(ops: SanOps, goal: Goal) -> Result<()> {
+pub(crate) async fn check(ops: SanOps, goal: Goal, running: Running) -> Result<()> {
     let current = ops.current()?;
     let stored = |name: &str| Some(&current.document.iscsi.device(name)?.backing);
+    let list = async |name: String| ops.backups.list(&ops, &name).await.map_err(unknown);
     let is_reached = match goal {
         Goal::Device(name, backing) if stored(&name).is_some_and(|it| is_same(it, &backing)) => {
             true
@@ -55,22 +57,18 @@ pub(crate) async fn check(ops: SanOps, goal: Goal) -> Result<()> {
                 .await
                 .map_err(unknown)?
         }
-        Goal::Backup(repository, devices, created) => {
-            let listed = ops.backups.list(&ops, &repository).await;
-            let mut backups = listed.map_err(unknown)?;
-            backups.retain(|it| it.host == current.document.service.name);
-            backups.retain(|it| created.contains(&it.created.as_millisecond()));
-            devices
-                .iter()
-                .all(|device| backups.iter().any(|it| it.device == *device))
+        Goal::Backup(repository, devices, created, earlier) => {
+            let (mut made, now) = (list(repository).await?, jiff::Timestamp::now());
+            made.retain(|it| it.host == current.document.service.name && !it.damaged);
+            made.retain(|it| created.contains(&it.created.as_millisecond()) && it.created <= now);
+            made.retain(|it| devices.contains(&it.device) && !earlier.contains(&it.id));
+            running.report(|report| report.backups.clone_from(&made));
+            let is_made = |device| made.iter().any(|it| it.device == device);
+            devices.into_iter().all(is_made)
         }
         Goal::NoBackups(repository, ids) => {
-            let listed = ops.backups.list(&ops, &repository).await;
-            !ids.is_empty()
-                && !listed
-                    .map_err(unknown)?
-                    .iter()
-                    .any(|it| ids.contains(&it.id))
+            let left = list(repository).await?;
+            !ids.is_empty() && !left.iter().any(|it| ids.contains(&it.id))
         }
         Goal::Repaired(repository) => has_fault(&ops, &repository) == Some(false),
         Goal::Volumes { pool, ids } => pools::find(&ops, &pool)

@@ -1,6 +1,8 @@
 //! Runs the operations that create, delete or replace data under the step driver, on the real data path with image files.
 
 mod backups;
+mod schedules;
+mod vm_backups;
 
 use std::fmt::Write;
 use std::os::unix::fs::FileExt;
@@ -49,8 +51,8 @@ struct Operation {
     resumes: bool,
     /// Whether the site has the repository `nas`, with a backup of `spare`.
     has_backup: bool,
-    /// Whether that backup is damaged, and a later one intact.
-    has_damage: bool,
+    /// A further request that prepares the site.
+    setup: Option<fn(SanOps) -> Started>,
 }
 
 impl Operation {
@@ -60,7 +62,7 @@ impl Operation {
             unfinished: None,
             resumes: true,
             has_backup: false,
-            has_damage: false,
+            setup: None,
         }
     }
 
@@ -72,6 +74,18 @@ impl Operation {
     }
 }
 
+async fn finish(ops: &SanOps, started: Started) {
+    if let Some(task) = started.await.unwrap() {
+        outcome(ops.tasks(), &task).await.unwrap();
+    }
+}
+
+/// A cluster repeats a request about volumes if the response is lost.
+async fn twice<F: Future<Output = Result<()>>>(request: impl Fn() -> F) -> Result<Option<Task>> {
+    request().await?;
+    request().await.map(|()| None)
+}
+
 async fn create_volume(ops: SanOps, id: &str, source: Source) -> Result<Option<Task>> {
     let volumes = [NewVolume {
         id: id.to_owned(),
@@ -79,11 +93,15 @@ async fn create_volume(ops: SanOps, id: &str, source: Source) -> Result<Option<T
         size: MIB,
         source,
     }];
-    while pools::create::create(&ops, &pools::find(&ops, "main")?, id, &volumes)
-        .await?
-        .is_some()
-    {}
-    Ok(None)
+    let pool = pools::find(&ops, "main")?;
+    twice(|| async {
+        while pools::create::create(&ops, &pool, id, &volumes)
+            .await?
+            .is_some()
+        {}
+        Ok(())
+    })
+    .await
 }
 
 /// The first three bytes of each image below `directory`, by file name.
@@ -172,8 +190,8 @@ impl Scenario for Operation {
         if self.has_backup {
             backups::prepare(&ops, site.path()).await;
         }
-        if self.has_damage {
-            backups::damage(&ops, site.path()).await;
+        if let Some(setup) = self.setup {
+            finish(&ops, setup(ops.clone())).await;
         }
         self.stop(ops).await;
         site
@@ -235,7 +253,10 @@ impl Scenario for Operation {
         );
         let mut snapshots =
             Vec::from_iter(ops.snapshots().into_iter().map(|it| (it.name, it.state)));
-        snapshots.retain(|(name, _)| !name.starts_with("before-rollback"));
+        snapshots.retain(|(name, _)| {
+            !name.starts_with("before-rollback") && !name.starts_with(schedules::NAME)
+        });
+        text += &schedules::observe(ops).await;
         if self.has_backup {
             text += &backups::observe(ops).await;
         }
@@ -269,10 +290,6 @@ impl Scenario for Operation {
     fn is_unfinished(&self, state: &str) -> bool {
         self.unfinished.is_some_and(|text| state.contains(text))
     }
-
-    fn is_also_complete(&self, _: &str) -> bool {
-        false
-    }
 }
 
 fn create_device(ops: SanOps) -> Started {
@@ -300,6 +317,30 @@ fn create_a_device() {
 fn create_a_lun_on_a_new_or_existing_target() {
     Operation::of(|ops| create_lun(ops, "iqn.2026-12.example:new", &json!({}))).check();
     Operation::of(|ops| create_lun(ops, "iqn.2026-12.example:old", &Value::Null)).check();
+}
+
+#[tokio::test]
+async fn a_new_lun_survives_another_change_of_its_target() {
+    let operation = Operation::of(create_device);
+    let site = operation.prepare().await;
+    let (ops, tasks) = operation.boot(&site, Steps::default()).await;
+    let own = ops.clone();
+    // The task cannot store the LUN while this request has the turn.
+    let changed = ops.alone(move |admin| async move {
+        let task = create_lun(own, "iqn.2026-12.example:old", &Value::Null).await;
+        let add_rule = |document: &mut settings::Document| {
+            let rule = json!({"initiator": "iqn.2026-12.example:c", "action": "deny"});
+            document.iscsi.targets[0].access.push(body(rule));
+            Ok(((), Vec::new()))
+        };
+        admin.edit_all_alone(&by(), "add a rule", add_rule).await?;
+        task
+    });
+    outcome(&tasks, &changed.await.unwrap().unwrap())
+        .await
+        .unwrap();
+    assert!(operation.observe(&ops).await.contains("2 LUNs and 3 rules"));
+    operation.stop(ops).await;
 }
 
 #[test]
@@ -349,7 +390,11 @@ async fn a_restart_deletes_the_sidecar_file_of_a_deleted_image() {
     std::fs::remove_file(&path).unwrap();
     let sidecar = path.with_extension("img.sanctum");
     assert!(sidecar.exists());
-    crate::outcome::check(ops.clone(), goal).await.unwrap();
+    let check = |running| crate::outcome::check(ops.clone(), goal, running);
+    ops.tasks()
+        .run(tasks::NewTask::default(), check)
+        .await
+        .unwrap();
     assert!(!sidecar.exists());
     operation.stop(ops).await;
 }
@@ -419,17 +464,15 @@ fn create_grow_and_delete_a_volume() {
     .check();
     Operation::of(|ops| {
         Box::pin(async move {
-            pools::volumes::grow(&ops, &pools::find(&ops, "main")?, VOLUME, 2 * MIB)
-                .await
-                .map(|()| None)
+            let pool = pools::find(&ops, "main")?;
+            twice(|| pools::volumes::grow(&ops, &pool, VOLUME, 2 * MIB)).await
         })
     })
     .check();
     let delete = |ops: SanOps| {
         Box::pin(async move {
-            pools::volumes::delete(&ops, &by(), &pools::find(&ops, "main")?, VOLUME, 9)
-                .await
-                .map(|()| None)
+            let (by, pool) = (by(), pools::find(&ops, "main")?);
+            twice(|| pools::volumes::delete(&ops, &by, &pool, VOLUME, 9)).await
         }) as Started
     };
     Operation {

@@ -124,8 +124,9 @@ fn management_routes(routes: Routes) -> Routes {
         .on(::peer_api::TASK, |call, (id, after)| async move {
             Ok(call.app.tasks().wait(id, after).await)
         })
-        .on(::peer_api::CANCEL_TASK, |call, id| async move {
-            Ok(call.app.tasks().cancel(id))
+        .on(::peer_api::CANCEL_TASK, |call, (id, user)| async move {
+            let by = changes::By::local(user);
+            Ok(cluster_tasks::cancel_own(&call.app, &by, id))
         })
         .on(::peer_api::VOLUMES, |call, signed| async move {
             Ok(volumes::serve(call.san(), call.cluster, signed).await)

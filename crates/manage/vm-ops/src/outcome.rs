@@ -61,11 +61,16 @@ async fn check(node: &Node, goal: &Goal, running: &Running) -> Result<bool> {
                     .map(|()| true)
             }
             ((true, false), _) => Err(unknown("only a part of its changes is in effect")),
+            (_, Some(_)) => Err(unknown("the VM has no record of the change")),
             ((_, all), _) => Ok(all),
         },
         Goal::HasSnapshot(of, name) | Goal::NoSnapshot(of, name) => {
             let exists = matches!(goal, Goal::HasSnapshot(..));
-            match snapshots::find(snapshots::of(node, of).await?, name) {
+            let all = match snapshots::of(node, of).await {
+                Err(problem) if problem.code != Code::Busy => return Err(unknown(&problem.what)),
+                all => all?,
+            };
+            match snapshots::find(all, name) {
                 Ok(snapshot) if snapshot.is_changing() => {
                     Err(problem!(Busy, "the SAN is working on the snapshot"))
                 }
@@ -86,7 +91,11 @@ async fn check(node: &Node, goal: &Goal, running: &Running) -> Result<bool> {
             }
         }
         Goal::NoBackup(repository, id) => {
-            let all = catalog::all(node, Some(repository)).await?;
+            let (found, skipped) = catalog::search(node, None, Some(repository)).await?;
+            if let Some(place) = skipped.first() {
+                return Err(unknown(&format!("cannot search {place}")));
+            }
+            let all = catalog::list(node, &found).await?;
             Ok(all.iter().all(|(backup, _)| backup.id != *id))
         }
         Goal::NoOrphan(pool, id) => match monitor::view(node, pool).await? {

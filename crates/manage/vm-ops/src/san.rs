@@ -6,6 +6,7 @@ use boxed::BoxFuture;
 use cluster::Command;
 use cluster::model::{Account, Disk};
 use cluster::pool::{Pool, Volume};
+use futures_util::FutureExt;
 use node::links::CallError;
 use node::pool::{Granted, SignedCall};
 use node::route::Route;
@@ -16,6 +17,7 @@ use scsi::epoch::Hex;
 use serde::Serialize;
 use tasks::Running;
 use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep};
 
 use crate::{Node, database, limits};
 
@@ -54,25 +56,12 @@ impl San {
         Self { node, pool, host }
     }
 
-    /// Waits for the end of the task that a request has started, also during a short outage of the SAN.
+    /// Waits for the end of the task that a request has started.
     #[boxed::future]
     pub(crate) async fn wait(&self, started: Result<Task>, running: &Running) -> Result<Task> {
-        let (mut task, mut answered) = (started?, tokio::time::Instant::now());
-        while task.state == TaskState::Running {
-            let cancel = running.is_cancelled();
-            match self.follow(task_ref(&task), cancel).await {
-                Err(problem)
-                    if problem.code == Code::Busy
-                        && !cancel
-                        && answered.elapsed() < limits::SAN_OUTAGE_MAX =>
-                {
-                    tokio::time::sleep(limits::RETRY).await;
-                }
-                answer => (task, answered) = (answer?, tokio::time::Instant::now()),
-            }
-            running.progress(task.done, task.total);
-        }
-        task.problem.take().map_or(Ok(task), Err)
+        let task = task_ref(&started?);
+        let poll = |cancel| self.follow(task.clone(), cancel).boxed();
+        wait(&poll, running).await
     }
 
     /// The code of the error is [`Code::Busy`] if the SAN did not respond.
@@ -108,6 +97,34 @@ impl San {
                 "check `sanctum status` and `sanctum pool list` on {san}"
             ))
         })?
+    }
+}
+
+/// Polls a task of a SAN until it ends, also during a short outage. The argument of `poll` cancels the task.
+pub(crate) async fn wait<'a>(
+    poll: &(dyn Fn(bool) -> BoxFuture<'a, Result<Task>> + Sync),
+    running: &Running,
+) -> Result<Task> {
+    let mut answered = Instant::now();
+    loop {
+        let cancel = running.is_cancelled();
+        let may_retry = || !cancel && answered.elapsed() < limits::SAN_OUTAGE_MAX;
+        let mut task = match poll(cancel).await {
+            Err(problem) if problem.code == Code::Busy && may_retry() => {
+                sleep(limits::RETRY).await;
+                continue;
+            }
+            answer => answer?,
+        };
+        running.progress(task.done, task.total);
+        match task.state {
+            TaskState::Running => answered = Instant::now(),
+            TaskState::Cancelled if !cancel => {
+                let what = "the SAN was stopped, or its task was canceled there";
+                return Err(Problem::new(Code::Refused, what).next("repeat the command"));
+            }
+            _ => return task.problem.take().map_or(Ok(task), Err),
+        }
     }
 }
 

@@ -8,11 +8,11 @@
 
 use std::collections::BTreeSet;
 
-use api::task::TaskState;
 use api::{Problem, Result, problem};
 use boxed::BoxFuture;
 use cluster::machine::Bus;
 use cluster::model::Kind;
+use futures_util::FutureExt;
 use host_ops::cluster_view;
 use node::limits::CALL_TIME_MAX;
 use node::links::CallError;
@@ -21,7 +21,7 @@ use peer_api::{Encoded, FREEZE_SNAPSHOT, FREEZE_TIME_MAX, Transport};
 use tasks::Running;
 
 use crate::role_definition::unknown_vm;
-use crate::{Node, database, look};
+use crate::{Node, database, look, san};
 
 /// A snapshot to take, with the methods of [`GroupSnapshot`].
 pub(crate) struct VmSnapshot {
@@ -35,7 +35,14 @@ impl Transport<Request> for VmSnapshot {
             let (node, request) = (&self.node, (self.group.clone(), request));
             let place = node.place_of_san(&self.group.san)?;
             let answer = node.call(place, peer_api::SNAPSHOT, &request, CALL_TIME_MAX);
-            answer.await.map_err(|error| self.call_failed(&error))?
+            let is_poll = matches!(request.1, Request::Follow { .. });
+            answer.await.map_err(|error| {
+                let mut problem = self.call_failed(&error);
+                if is_poll && !matches!(error, CallError::Refused { .. }) {
+                    problem.code = api::Code::Busy;
+                }
+                problem
+            })?
         })
     }
 }
@@ -65,16 +72,7 @@ impl VmSnapshot {
         };
         let is_stopped = look(node, |state| node::guests::owner(state, vm).is_none());
         running.step("saving");
-        loop {
-            let seen = self.follow(task, running.is_cancelled()).await?;
-            running.progress(seen.done, seen.total);
-            if let Some(problem) = seen.problem {
-                return Err(problem);
-            }
-            if seen.state == TaskState::Done {
-                break;
-            }
-        }
+        san::wait(&|cancel| self.follow(task, cancel).boxed(), running).await?;
         let reason = match not_frozen {
             None => self.mark_frozen(task).await.err().map(|it| it.what),
             reason => reason,

@@ -20,6 +20,7 @@ use step_driver::{Fault, Scenario, Steps, drive, outcome};
 use tasks::Tasks;
 
 use self::node::{Model, Site};
+use crate::backups::{scheduler, schedules};
 use crate::requests::{backups, devices, disks, images, lifecycle};
 use crate::san::{PendingDisk, San};
 use crate::service::{VmOps, task};
@@ -50,8 +51,8 @@ struct Operation {
     start: fn(VmOps) -> Started,
     /// Text in a state from which the user repeats the request.
     unfinished: Option<&'static str>,
-    /// Text in a state that is complete, but has more than it needs.
-    also_complete: Option<&'static str>,
+    /// A further request that prepares the site, while its disks have the older data.
+    setup: Option<fn(VmOps) -> Started>,
 }
 
 impl Operation {
@@ -59,7 +60,7 @@ impl Operation {
         Self {
             start,
             unfinished: None,
-            also_complete: None,
+            setup: None,
         }
     }
 
@@ -155,6 +156,9 @@ impl Scenario for Operation {
             body(json!({})),
         ))
         .await;
+        if let Some(setup) = self.setup {
+            run(setup(ops.clone())).await;
+        }
         write("new");
         site
     }
@@ -184,6 +188,9 @@ impl Scenario for Operation {
             cleanup::delete_discarded(&node, Epoch::default()).await,
             None
         );
+        scheduler::release_abandoned(ops, &node).await.unwrap();
+        let schedule = schedules::view(&node, "daily").ok();
+        let recorded = schedule.and_then(|it| it.last_success);
         let (state, san) = (site.state.lock().clone(), site.san.lock());
         let mut text = format!("{} intents;", state.intents.len());
         let mut orphans = san.volumes.clone();
@@ -222,7 +229,18 @@ impl Scenario for Operation {
                 !is_replaced || safety.iter().any(|it| it.1 == "new"),
                 "a rollback has lost the data of disk {name}"
             );
-            let snapshots = Vec::from_iter(own.iter().map(|it| &it.0.name));
+            let is_scheduled = own.iter().any(|it| it.0.labels.schedule.is_some());
+            assert_eq!(
+                is_scheduled,
+                recorded.is_some() && name.starts_with("mail"),
+                "a schedule has lost its last snapshot"
+            );
+            let snapshots =
+                Vec::from_iter(own.iter().map(|(info, data)| match &info.labels.schedule {
+                    Some(_) if Some(info.created) > recorded => "of a run that is still due",
+                    Some(_) => data.as_str(),
+                    None => info.name.as_str(),
+                }));
             let mark = known.rollback.as_ref().map_or("", |_| " marked");
             write!(
                 text,
@@ -242,10 +260,6 @@ impl Scenario for Operation {
 
     fn is_unfinished(&self, state: &str) -> bool {
         self.unfinished.is_some_and(|text| state.contains(text))
-    }
-
-    fn is_also_complete(&self, state: &str) -> bool {
-        self.also_complete.is_some_and(|text| state.contains(text))
     }
 }
 
@@ -293,12 +307,53 @@ fn import_an_export() {
 }
 
 #[test]
-fn add_an_iso_image() {
-    Operation::of(|ops| {
+fn add_and_delete_an_iso_image() {
+    let add = |ops| {
         let new = body(json!({"upload": upload(&ops, true), "name": "setup", "pool": "main"}));
         images::add_iso(ops, by(), new)
-    })
+    };
+    Operation::of(add).check();
+    Operation {
+        setup: Some(add),
+        ..Operation::of(|ops| images::remove_iso(ops, by(), "setup".into()))
+    }
     .check();
+}
+
+#[test]
+fn run_a_schedule_that_expires_a_snapshot() {
+    let first_run = |ops: VmOps| -> Started {
+        let new = json!({"name": "daily", "vms": ["mail"], "every": "day", "keep": {"last": 1}});
+        Box::pin(async move {
+            backups::add_schedule(ops.clone(), by(), body(new)).await?;
+            backups::run_schedule(ops, by(), "daily".into()).await
+        })
+    };
+    Operation {
+        setup: Some(first_run),
+        unfinished: Some("of a run that is still due"),
+        start: |ops| backups::run_schedule(ops, by(), "daily".into()),
+    }
+    .check();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_of_the_san_fails_the_waiting_task() {
+    let unused = Operation::of(|_| unreachable!());
+    let (_, tasks) = unused.boot(&Site::new(), Steps::default()).await;
+    let canceled = Task {
+        state: api::task::TaskState::Cancelled,
+        problem: Some(api::problem!(Cancelled, "the job was canceled")),
+        ..Task::default()
+    };
+    let answers =
+        parking_lot::Mutex::new(vec![Ok(canceled), Err(api::problem!(Busy, "no response"))]);
+    let poll = |_| -> Started { Box::pin(std::future::ready(answers.lock().pop().unwrap())) };
+    let waiting = tasks.run(
+        task(TaskKind::BackUp, [], String::new()),
+        |running| async move { crate::san::wait(&poll, &running).await },
+    );
+    assert_eq!(waiting.await.unwrap_err().code, api::Code::Refused);
 }
 
 #[test]

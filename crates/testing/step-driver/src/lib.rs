@@ -107,8 +107,6 @@ pub trait Scenario {
     fn stop(&self, service: Self::Service) -> impl Future<Output = ()>;
     /// Whether `state` is a declared state in between, from which a repetition continues.
     fn is_unfinished(&self, state: &str) -> bool;
-    /// Whether `state` is complete, although it differs from the result without faults.
-    fn is_also_complete(&self, state: &str) -> bool;
 }
 
 /// Runs the scenario with each fault at each step, and returns the number of runs.
@@ -122,7 +120,7 @@ pub fn drive<S: Scenario>(scenario: &S) -> Result<usize, String> {
             "the operation does nothing without faults: {clean:#?}"
         ));
     }
-    let is_complete = |state: &str| state == clean.state || scenario.is_also_complete(state);
+    let is_complete = |state: &str| state == clean.state;
     for (index, step) in clean.steps.iter().enumerate() {
         for &fault in S::FAULTS {
             let run = run(scenario, Some((index, fault)), &is_complete);

@@ -79,6 +79,9 @@ impl Command {
                 let task = progress::outcome(id.ended(context).await?)?;
                 let completed = format!("completed: {}", task.what);
                 let result = task.result.as_ref().unwrap_or(&completed);
+                for warning in task.warnings.iter().filter(|it| !result.contains(*it)) {
+                    eprintln!("warning: {}", output::plain(warning));
+                }
                 context.output.done(&task, result)
             }
             Self::Cancel(id) => {

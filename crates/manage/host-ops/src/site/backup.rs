@@ -164,6 +164,7 @@ fn start(ops: &HostOps, by: &By, stored: Stored, is_new: bool) -> Result<Task> {
             turn,
             Run {
                 ops: &ops,
+                by: &by,
                 node: &node,
                 stored: &stored,
                 running: &running,
@@ -216,6 +217,7 @@ fn start(ops: &HostOps, by: &By, stored: Stored, is_new: bool) -> Result<Task> {
 
 struct Run<'a> {
     ops: &'a HostOps,
+    by: &'a By,
     node: &'a Node,
     stored: &'a Stored,
     running: &'a Running,
@@ -355,7 +357,7 @@ impl Run<'_> {
         let uuid = task.uuid.clone();
         while task.state == TaskState::Running {
             if self.running.is_cancelled() {
-                cluster_tasks::cancel(self.ops, &san.name, task.id).await?;
+                cluster_tasks::cancel(self.ops, self.by, &san.name, task.id).await?;
             }
             task = cluster_tasks::show(self.ops, &san.name, task.id, Some(task.version)).await?;
         }

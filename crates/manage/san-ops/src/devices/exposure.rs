@@ -6,12 +6,16 @@ use changes::{Admin, NewSecrets, fresh};
 use secrecy::SecretString;
 use settings::Document;
 
-#[derive(Clone, Debug)]
+/// Adds the LUN to a target that has changed meanwhile, unless the LUN would get another number or CHAP user.
+type Extend = std::sync::Arc<dyn Fn(&Target) -> Option<Target> + Send + Sync>;
+
+#[derive(Clone)]
 pub(crate) struct Exposure {
     /// The target, if it exists.
     pub(crate) before: Option<Target>,
     /// The target with the LUN and its access rules.
     pub(crate) after: Target,
+    pub(crate) extend: Extend,
     /// A CHAP account to create.
     pub(crate) account: Option<(String, SecretString)>,
 }
@@ -19,19 +23,12 @@ pub(crate) struct Exposure {
 impl Exposure {
     pub(super) fn apply(&self, admin: &Admin, document: &mut Document) -> Result<NewSecrets> {
         let (name, targets) = (&self.after.name, &mut document.iscsi.targets);
-        match (
-            targets.iter_mut().find(|target| target.name == *name),
-            &self.before,
-        ) {
+        let what = format!("cannot create the LUN: another request has changed target {name}");
+        let conflict = problem!(GenerationConflict, "{what}").next("run the command again");
+        match (targets.iter_mut().find(|it| it.name == *name), &self.before) {
             (None, None) => targets.push(self.after.clone()),
-            (Some(target), Some(before)) if target == before => target.clone_from(&self.after),
-            _ => {
-                return Err(problem!(
-                    GenerationConflict,
-                    "cannot create the LUN: another request has changed target {name}"
-                )
-                .next("run the command again"));
-            }
+            (Some(target), Some(_)) => *target = (self.extend)(target).ok_or(conflict)?,
+            _ => return Err(conflict),
         }
         let Some((user, value)) = self.account.clone() else {
             return Ok(Vec::new());

@@ -2,6 +2,7 @@
 
 use api::config::Target;
 
+#[derive(Clone)]
 pub(super) struct Plan {
     /// The target with the changes so far.
     pub(super) target: Target,

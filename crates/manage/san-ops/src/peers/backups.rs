@@ -16,7 +16,7 @@ use peer_api::Encoded;
 use peer_api::backups::{BackupOrder, Backups, Request, TaskRef};
 use san_config::pool::Pool;
 use san_config::snapshot::{Consistency, SnapshotInfo, SnapshotSpace};
-use tasks::NewTask;
+use tasks::{NewTask, Running};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -42,11 +42,11 @@ pub async fn serve(ops: SanOps, cluster: String, call: SignedCall) -> Encoded {
 
 /// A cluster's verified access to one pool.
 #[derive(Clone)]
-struct Access {
-    ops: SanOps,
-    cluster: String,
-    pool: Pool,
-    by: By,
+pub(crate) struct Access {
+    pub(crate) ops: SanOps,
+    pub(crate) cluster: String,
+    pub(crate) pool: Pool,
+    pub(crate) by: By,
 }
 
 impl Access {
@@ -99,7 +99,7 @@ impl Access {
         &self,
         repository: String,
         mut task: NewTask,
-        work: impl FnOnce(Self, Job) -> F + Send + 'static,
+        work: impl FnOnce(Self, Job, Running) -> F + Send + 'static,
     ) -> Result<Task>
     where
         F: Future<Output = Result<()>> + Send,
@@ -110,7 +110,7 @@ impl Access {
         self.ops.tasks().spawn(task, |running| async move {
             let jobs = &own.ops.backups;
             let job = jobs.begin(&own.ops, &own.by, &repository, &running).await?;
-            Box::pin(work(own, job)).await
+            Box::pin(work(own, job, running)).await
         })
     }
 }
@@ -243,7 +243,11 @@ impl Backups for Access {
             .task
             .clone()
             .filter(|uuid| uuid.len() == 36 && self.find_task(&(0, uuid.clone())) == Ok(None));
-        let task = self.start_job(order.repository.clone(), task, move |own, job| async move {
+        let repository = order.repository.clone();
+        let cut = opened.first().map_or(0, |it| it.created.as_millisecond());
+        let goal = Goal::Backup(repository.clone(), devices.clone(), cut..=cut, Vec::new());
+        let task = self.start_job(repository, task, move |own, job, running| async move {
+            running.set_goal(&goal).await;
             let consistency = match timeout(limits::THAW_REPORT_TIME, thawed).await {
                 Ok(Ok(true)) => Consistency::Frozen,
                 _ => Consistency::Crash,
@@ -286,7 +290,7 @@ impl Backups for Access {
     async fn describe(&self, repository: String, id: String) -> Result<Task> {
         let objects = [ObjectType::Backup.named(&id)];
         let task = self.task(TaskKind::Restore, objects, &format!("read VM backup {id}"));
-        self.start_job(repository, task, |own, job| async move {
+        self.start_job(repository, task, |own, job, _| async move {
             job.report_definition(&members(&own.pool, &job, &id).await?[0])
                 .await
         })
@@ -296,7 +300,7 @@ impl Backups for Access {
         let what = format!("delete VM backup {id}");
         let objects = [ObjectType::Backup.named(&id)];
         let task = self.task(TaskKind::Delete, objects, &what);
-        self.start_job(repository, task, |own, job| async move {
+        self.start_job(repository.clone(), task, |own, job, running| async move {
             let members = members(&own.pool, &job, &id).await?;
             if !members
                 .iter()
@@ -305,6 +309,8 @@ impl Backups for Access {
                 let next = "delete it from that cluster, or with `sanctum backup prune` on the SAN";
                 return Err(problem!(Refused, "another cluster made the backup").next(next));
             }
+            let ids = members.iter().map(|it| it.id.clone()).collect();
+            running.set_goal(&Goal::NoBackups(repository, ids)).await;
             job.prune(&members).await
         })
     }
@@ -319,7 +325,7 @@ impl Backups for Access {
         let what = format!("delete old backups of VM schedule {schedule}");
         let objects = [ObjectType::VmSchedule.named(&schedule)];
         let task = self.task(TaskKind::Prune, objects, &what);
-        self.start_job(repository, task, move |own, job| async move {
+        self.start_job(repository, task, move |own, job, _| async move {
             let is_own = |backup: &BackupInfo| {
                 own.own_labels(backup).is_some_and(|vm| {
                     vm.schedule.as_ref() == Some(&schedule) && uuids.contains(&vm.uuid)

@@ -190,8 +190,17 @@ pub async fn run(ops: SanOps, name: String, by: By, request: NewBackup) -> Resul
     backups::start(ops, by, name, task, move |job, running| async move {
         let now = Timestamp::now().as_millisecond();
         let created = cut.map_or(now..=i64::MAX, |at| at..=at);
-        let goal = Goal::Backup(repository, devices, created);
-        running.set_goal(&goal).await;
+        // A snapshot's earlier backups have the same time as the new one.
+        let earlier = match cut {
+            Some(_) => job.list().await,
+            None => Ok(Vec::new()),
+        };
+        if let Ok(mut earlier) = earlier {
+            earlier.retain(|it| Some(it.created.as_millisecond()) == cut);
+            let ids = earlier.into_iter().map(|it| it.id).collect();
+            let goal = Goal::Backup(repository, devices, created, ids);
+            running.set_goal(&goal).await;
+        }
         job.back_up(&service, &request, None).await
     })
 }

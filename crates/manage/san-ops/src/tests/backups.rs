@@ -46,15 +46,15 @@ pub(super) async fn prepare(ops: &SanOps, site: &Path) {
 }
 
 /// Loses the data of the backup, lets a verification find that, and backs up again.
-pub(super) async fn damage(ops: &SanOps, site: &Path) {
-    let directories = std::fs::read_dir(site.join("repository/data")).unwrap();
+async fn damage(ops: SanOps) -> api::Result<Option<api::task::Task>> {
+    let directories =
+        std::fs::read_dir(ops.data_dir().path().with_file_name("repository/data")).unwrap();
     for file in directories.flat_map(|it| std::fs::read_dir(it.unwrap().path()).unwrap()) {
         std::fs::remove_file(file.unwrap().path()).unwrap();
     }
     let verify = backups::verify(ops.clone(), nas(), by(), body(json!({}))).await;
     outcome(ops.tasks(), &verify.unwrap()).await.unwrap_err();
-    let task = back_up(ops.clone(), "spare").await.unwrap().unwrap();
-    outcome(ops.tasks(), &task).await.unwrap();
+    back_up(ops, "spare").await
 }
 
 pub(super) async fn observe(ops: &SanOps) -> String {
@@ -82,6 +82,20 @@ fn back_up(ops: SanOps, device: &str) -> Started {
 #[test]
 fn back_up_a_device() {
     check(|ops| back_up(ops, "disk"));
+}
+
+#[test]
+fn back_up_a_snapshot_that_has_a_backup() {
+    let start = |ops| -> Started {
+        let new = body(json!({"devices": ["disk"], "snapshot": "one", "full": true}));
+        Box::pin(async { backups::run(ops, nas(), by(), new).await.map(Some) })
+    };
+    Operation {
+        has_backup: true,
+        setup: Some(start),
+        ..Operation::of(start)
+    }
+    .check();
 }
 
 #[test]
@@ -119,7 +133,7 @@ fn repair_a_repository() {
     };
     Operation {
         has_backup: true,
-        has_damage: true,
+        setup: Some(|ops| Box::pin(damage(ops))),
         // The warning outlasts the damaged backup until a repair has ended.
         unfinished: Some(r#"["spare"], fault Some(true)"#),
         ..Operation::of(repair)

@@ -3,7 +3,7 @@
 use api::Result;
 use api::request::TaskQuery;
 use api::task::HostTasks;
-use api::view::{Task, TaskState};
+use api::view::Task;
 use changes::{Admin, By};
 use host_ops::cluster_tasks;
 
@@ -27,9 +27,8 @@ async fn show(admin: Admin, id: u64, query: TaskQuery) -> Result<Task> {
     admin.tasks().wait(id, query.after).await
 }
 
-async fn cancel(admin: Admin, id: u64, by: By) -> Result<Task> {
-    let task = admin.tasks().cancel(id)?;
-    Ok(audited(&admin, &by, &format!("task {id}"), task))
+async fn cancel(app: App, id: u64, by: By) -> Result<Task> {
+    cluster_tasks::cancel(&app, &by, &cluster_tasks::own_name(&app), id).await
 }
 
 async fn list_all(app: App) -> Result<Vec<HostTasks>> {
@@ -41,15 +40,5 @@ async fn show_of_host(app: App, (host, id): (String, u64), query: TaskQuery) -> 
 }
 
 async fn cancel_of_host(app: App, (host, id): (String, u64), by: By) -> Result<Task> {
-    let task = cluster_tasks::cancel(&app, &host, id).await?;
-    Ok(audited(&app, &by, &format!("task {host}:{id}"), task))
-}
-
-/// Records a request to cancel, unless the task had ended.
-fn audited(admin: &Admin, by: &By, subject: &str, task: Task) -> Task {
-    if task.state == TaskState::Running {
-        let what = format!("asked to cancel the task: {}", task.what);
-        admin.record(by, "task-cancelled", subject, what);
-    }
-    task
+    cluster_tasks::cancel(&app, &by, &host, id).await
 }

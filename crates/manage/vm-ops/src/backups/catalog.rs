@@ -31,7 +31,7 @@ pub(crate) async fn repositories(
 }
 
 /// Like [`repositories`], and also describes what could not be searched.
-pub(super) async fn search(
+pub(crate) async fn search(
     node: &Node,
     pool: Option<&str>,
     name: Option<&str>,

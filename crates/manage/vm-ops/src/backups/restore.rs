@@ -22,6 +22,7 @@ use crate::{Node, Operation, San, database, look};
 pub(crate) async fn run(node: &Node, request: RestoreVm, running: &Running) -> Result<String> {
     running.step("reading the backup");
     let (backup, san, warnings) = locate(node, &request).await?;
+    running.warn(warnings.clone());
     let task = san.describe(backup.repository.clone(), backup.id.clone());
     let report = san.wait(task.await, running).await?.report;
     let mut stored = report
@@ -76,7 +77,7 @@ pub(crate) async fn run(node: &Node, request: RestoreVm, running: &Running) -> R
         0,
         format!("restored backup {id} from {time} as VM {name}, with {identity} MAC addresses"),
     );
-    notes.extend(warnings);
+    notes.extend(warnings.iter().map(|it| format!("warning: {it}")));
     Ok(notes.join("; "))
 }
 
@@ -110,7 +111,7 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
         skipped.clear();
     }
     if let [only] = &places[..] {
-        let warn = |it| format!("warning: a newer backup may exist; not searched: {it}");
+        let warn = |it| format!("a newer backup may exist; not searched: {it}");
         let warnings = skipped.iter().map(warn).collect();
         return Ok((backup, San::at(node, catalog::host(only)), warnings));
     }

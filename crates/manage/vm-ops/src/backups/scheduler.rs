@@ -64,7 +64,7 @@ impl Source for Schedules {
 }
 
 /// Releases this node's claims that have no task, as after a restart of the service.
-async fn release_abandoned(ops: &VmOps, node: &Node) -> Result<()> {
+pub(crate) async fn release_abandoned(ops: &VmOps, node: &Node) -> Result<()> {
     let release = |runs: &mut Runs| {
         let mut active = ops.runs.lock();
         active.retain(|run| run.strong_count() > 0);

@@ -1,0 +1,72 @@
+//! Scheduled runs whose retention policy deletes the previous copy.
+
+use changes::Admin;
+use changes::testing::by;
+use serde_json::{Value, json};
+
+use super::{Operation, Started, body};
+use crate::SanOps;
+use crate::requests::{backups, schedules};
+
+pub(super) const NAME: &str = "daily";
+const UNRECORDED: &str = "of a run that is still due";
+
+/// The schedule's copies. One must always remain.
+pub(super) async fn observe(ops: &SanOps) -> String {
+    let Ok(view) = schedules::show(ops.clone(), NAME.into()).await else {
+        return String::new();
+    };
+    let snapshots = ops.snapshots().into_iter();
+    let mut all = Vec::from_iter(snapshots.map(|it| (it.labels.schedule, it.created)));
+    if let Some(repository) = view.schedule.repository {
+        let listed = backups::list(ops.clone(), repository).await.unwrap();
+        all.extend(listed.into_iter().map(|it| (it.schedule, it.created)));
+    }
+    all.retain(|(schedule, _)| schedule.is_some());
+    assert!(!all.is_empty(), "the schedule has lost its last copy");
+    let first_run = ops
+        .tasks()
+        .list()
+        .into_iter()
+        .find(|it| it.kind == api::task::TaskKind::Run);
+    let first_end = first_run.unwrap().ended;
+    let copies = all.iter().map(|(_, created)| match Some(*created) {
+        time if time <= first_end => "old",
+        time if time <= view.last_success => "new",
+        _ => UNRECORDED,
+    });
+    format!("copies {:?}; ", Vec::from_iter(copies))
+}
+
+fn run(ops: SanOps) -> Started {
+    Box::pin(async { schedules::run(ops, NAME.into(), by()).await.map(Some) })
+}
+
+fn first_run(ops: SanOps, job: &str, repository: &Value) -> Started {
+    let new = json!({"name": NAME, "job": job, "repository": repository, "devices": ["disk"], "every": "day", "keep": {"last": 1}});
+    Box::pin(async move {
+        schedules::add(Admin::clone(&ops), by(), body(new)).await?;
+        run(ops).await
+    })
+}
+
+#[test]
+fn expire_a_snapshot() {
+    Operation {
+        setup: Some(|ops| first_run(ops, "snapshot", &Value::Null)),
+        unfinished: Some(UNRECORDED),
+        ..Operation::of(run)
+    }
+    .check();
+}
+
+#[test]
+fn expire_a_backup() {
+    Operation {
+        has_backup: true,
+        setup: Some(|ops| first_run(ops, "backup", &json!("nas"))),
+        unfinished: Some(UNRECORDED),
+        ..Operation::of(run)
+    }
+    .check();
+}
