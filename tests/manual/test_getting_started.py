@@ -74,6 +74,11 @@ def test_three_bare_hosts_reach_a_restored_vm(site):
     assert query(node, "site backup show")["repository"] == "nas"
     node.check("sanctum site add-pool second --path /srv/second")
     assert [pool["repositories"] for pool in query(node, "cluster pool list")] == [["nas"], ["nas"]]
+    assert "vm backup list" in node.check("sanctum backup repository list 2>&1")
+    node.check("sanctum site backup off")
+    assert "no configuration backup" in refusal(node, "site backup run")
+    second.check("systemctl stop sanctum-san")
+    assert "cannot use the san service" in refusal(node, "site create office")
 
 
 def test_network_changes_are_undone_unless_they_are_confirmed(site):

@@ -143,6 +143,9 @@ def test_one_server_grows_and_only_current_nodes_administer(site):
     assert {one["name"] for one in query(node, "cluster pool list")} == {"main", "fast"}
     assert "pool fast" in refusal(node, "site remove node2 --yes")
     node.check("sanctum branch status --on host1")
+    node.write("phrase", PASSWORD)
+    node.check("sanctum site add-repository nas --path /srv/backup --password-file phrase")
+    assert [pool["repositories"] for pool in query(node, "cluster pool list")] == [["nas"], ["nas"]]
 
     destinations = [(NODE1, 7260), (NODE1, 7261), (HOST1, 7260), (HOST1, 7261)]
     evicted = Key(second, "node")
@@ -153,6 +156,7 @@ def test_one_server_grows_and_only_current_nodes_administer(site):
         assert not any(key.administers(*destination) for destination in destinations)
         assert key.send(NODE1, 7261, "vm-snapshot", {}) == 403
         assert key.send(NODE1, 7260, "site-directory", "/srv/taken") == 403
+    assert "on node1" in node.check("sanctum site add-pool third --path /srv/third 2>&1")
 
     # Another site cannot take a managed host, and a host that leaves is reported.
     other = site.host("san2")
@@ -173,6 +177,11 @@ def test_grants_give_no_rights_until_the_cluster_becomes_a_site(site):
     assert not key.administers(SAN, 7260)
     assert not key.administers(NODE2, 7260)
     assert key.send(SAN, 7260, "site-witness", {}) == 403
+
+    node.write("phrase", PASSWORD)
+    assert "does not manage san1" in node.check("sanctum site create site 2>&1")
+    assert "does not manage it" in refusal(node, "site add-repository nas --path /srv/backup --password-file phrase")
+    assert not key.administers(SAN, 7260)
 
     follow(site, "Make a cluster a site")
     wait_until_online(node, {("node1", "node"), ("node2", "node"), ("san1", "san")})
@@ -198,6 +207,7 @@ def test_long_a_site_is_restored_from_its_daily_backup_and_manages_its_hosts_aga
     tokens = site.host("node2").check("sanctum site prepare").strip(), san.check("sanctum host token --for witness").strip()
     node.check(f"sanctum cluster restore site.backup --passphrase-file phrase --yes --force --node {tokens[0]} --witness {tokens[1]}")
     wait.until("the VM runs", lambda: query(node, "vm show mail")["state"] == "online", SECONDS)
+    wait.until("the schedule runs, and the SAN refuses it", lambda: query(node, "site backup show").get("problem"), SECONDS)
     assert "site prepare" in refusal(node, "vm create web --disk 8M --memory 64M")
     node.check(f"sanctum site create office --host {san.check('sanctum site prepare')}")
     wait_until_online(node, {("node1", "node"), ("node1", "san"), ("node2", "node"), ("node2", "san"), ("san1", "san")})
@@ -217,3 +227,16 @@ def test_a_san_and_a_node_that_were_set_up_separately_run_a_vm(site):
     assert owner(site, "web") == "node1"
     assert query(host, "cluster pool list")[0]["sans"] == ["node1-san"]
     assert "is a node" in refusal(host, "site prepare --witness")
+
+
+def test_a_cluster_in_the_san_service_stays_reachable_and_becomes_a_site(site):
+    host, witness = site.host("node1"), site.host("host1")
+    host.check(f"sanctum setup --non-interactive --role san --address {NODE1} --listen {NODE1} && systemctl enable --now sanctum-san")
+    host.check("sanctum cluster create --name old --yes")
+    host.check(f"sanctum setup --non-interactive --role node --listen {NODE1} && systemctl enable --now sanctum-node")
+    assert query(host, "cluster status")["name"] == "old"
+    host.check(f"sanctum site create old --host {witness.check('sanctum site prepare --witness')}")
+    assert not query(host, "host show --socket /run/sanctum/node/api.sock").get("cluster")
+    wait_until_online(host, {("node1", "node"), ("host1", "witness")})
+    host.check("sanctum site remove host1 --yes")
+    assert "not part of a site" in refusal(witness, "site status")

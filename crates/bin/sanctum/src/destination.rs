@@ -27,11 +27,26 @@ pub(crate) fn unit_socket(role: ServiceRole) -> PathBuf {
         .join(api::SOCKET_NAME)
 }
 
+/// Asks the SAN's unit on this host. One that hangs must not hold up the commands for the node.
+async fn ask_san<T>(request: impl AsyncFnOnce(Client) -> Option<T>) -> Option<T> {
+    let san = Client::new(unit_socket(ServiceRole::San)).ok()?;
+    tokio::time::timeout(crate::limits::ROUTING_TIME, request(san))
+        .await
+        .ok()?
+}
+
+/// Whether this host is a cluster node through its SAN service, as earlier releases could set it up.
+pub(crate) async fn is_san_a_node() -> bool {
+    ask_san(async |san| san.host().await.ok()?.cluster)
+        .await
+        .is_some()
+}
+
 /// The local socket for a subject.
 ///
 /// On a site's host with a node and a SAN, the choice does not depend on which of them runs: a command must not reach the
 /// other service's users or LUNs instead.
-pub(crate) fn local_socket(subject: Subject) -> PathBuf {
+pub(crate) async fn local_socket(subject: Subject) -> PathBuf {
     let (default, node) = (api::default_socket(), unit_socket(ServiceRole::Node));
     let is_site_host = [
         "/var/lib/sanctum/san/trust/site.json",
@@ -39,12 +54,18 @@ pub(crate) fn local_socket(subject: Subject) -> PathBuf {
     ]
     .iter()
     .all(|path| Path::new(path).exists());
+    let has_both = default == unit_socket(ServiceRole::San) && node.exists();
     match subject {
         Subject::Role(ServiceRole::Branch) => api::branch_socket(),
         Subject::Role(ServiceRole::Node) | Subject::Site if is_site_host => node,
         _ if is_site_host => unit_socket(ServiceRole::San),
-        Subject::Role(ServiceRole::Node)
-            if default == unit_socket(ServiceRole::San) && node.exists() =>
+        Subject::Role(ServiceRole::Node) if has_both && !is_san_a_node().await => node,
+        // Only root can see the files above.
+        Subject::Site
+            if has_both
+                && ask_san(async |san| san.site().await.ok()?.managed_by)
+                    .await
+                    .is_some() =>
         {
             node
         }
@@ -59,16 +80,16 @@ pub(crate) async fn client(
     subject: Subject,
 ) -> Result<Client, Failure> {
     let Some(name) = on else {
-        return default_client(socket, subject);
+        return default_client(socket, subject).await;
     };
     if name == HERE {
-        return local_client(socket, subject);
+        return local_client(socket, subject).await;
     }
     let unknown = match Hosts::load()?.named(&name) {
         Ok(known) => return known.client(),
         Err(unknown) => unknown,
     };
-    let node = default_client(socket, Subject::Role(ServiceRole::Node))?;
+    let node = default_client(socket, Subject::Role(ServiceRole::Node)).await?;
     in_site(node, &name, subject).await.unwrap_or(Err(unknown))
 }
 
@@ -108,20 +129,21 @@ pub(crate) async fn in_site(
     }))
 }
 
-fn local_client(socket: Option<&Path>, subject: Subject) -> Result<Client, Failure> {
-    Ok(Client::new(
-        socket.map_or_else(|| local_socket(subject), Path::to_path_buf),
-    )?)
+async fn local_client(socket: Option<&Path>, subject: Subject) -> Result<Client, Failure> {
+    Ok(Client::new(match socket {
+        Some(given) => given.to_owned(),
+        None => local_socket(subject).await,
+    })?)
 }
 
-fn default_client(socket: Option<&Path>, subject: Subject) -> Result<Client, Failure> {
+async fn default_client(socket: Option<&Path>, subject: Subject) -> Result<Client, Failure> {
     let hosts = if socket.is_some() {
         Hosts::default()
     } else {
         Hosts::load()?
     };
     let Some(name) = &hosts.chosen else {
-        return local_client(socket, subject);
+        return local_client(socket, subject).await;
     };
     if prompt::interactive() {
         eprintln!("on {name}:");

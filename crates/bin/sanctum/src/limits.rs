@@ -141,3 +141,6 @@ pub(crate) const KEYRING_BYTES_MAX: u64 = 32 * 1024;
 
 /// How long a support bundle waits for the local service, which has a shorter limit of its own.
 pub(crate) const SUPPORT_BUNDLE_TIME: std::time::Duration = std::time::Duration::from_secs(45);
+
+/// How long the choice between a host's services waits for the SAN.
+pub(crate) const ROUTING_TIME: std::time::Duration = std::time::Duration::from_secs(2);

@@ -90,6 +90,19 @@ pub fn services(state: &State) -> Vec<Service> {
     all
 }
 
+/// How to add a host that the cluster already uses.
+pub const ADD_ADVICE: &str =
+    "run `sanctum site prepare` on that host, then `sanctum site add` with its token";
+
+/// The SANs that have pools or disks of the cluster, and that the site does not manage.
+#[must_use]
+pub fn unmanaged_sans(state: &State) -> Vec<String> {
+    let names = state.helpers.values().map(|helper| helper.name.clone());
+    names
+        .filter(|name| state.uses_san(name) && state.service(name).is_none())
+        .collect()
+}
+
 /// This host's node, if its cluster is a site.
 pub fn node_of(host: &ClusterHost) -> Result<Node, Error> {
     let node = host.needed()?;

@@ -13,7 +13,9 @@ use node::trust::Purpose;
 
 use crate::lifecycle::{self, NewCluster};
 use crate::members::{contact, look, name_as_helper};
-use crate::site::{Service, leave_advice, node_of, release, services, services_of};
+use crate::site::{
+    ADD_ADVICE, Service, leave_advice, node_of, release, services, services_of, unmanaged_sans,
+};
 use crate::{ClusterHost, Error, Progress, StepError, networks, nodes, pools, witness};
 
 /// The name of the pool that a new site gets.
@@ -59,6 +61,11 @@ pub async fn create(
     let portals = add_all(host, &node, guests, existing, progress).await;
     if is_new {
         networks::mark_storage(&node, &portals, progress).await;
+    }
+    for san in look(&node, unmanaged_sans) {
+        progress.advise(format!(
+            "the site does not manage {san}, which has its disks: {ADD_ADVICE}"
+        ));
     }
     match pool {
         Some(pool) if !look(&node, |state| state.pools.contains_key(&pool.name)) => {
@@ -248,9 +255,14 @@ async fn add_service(node: &Node, mut guest: Guest, host: Option<String>, progre
     let _ = node.member().voter().read().await;
 }
 
-/// The services with a role on hosts that are not nodes.
+/// The services with a role on hosts that are not nodes. Those of an evicted node do not count.
 fn separate(state: &State, role: ServiceRole) -> impl Iterator<Item = Service> {
-    let is_apart = |service: &Service| {
+    let is_apart = move |service: &Service| {
+        if service.name == format!("{}-{}", service.host, role.name())
+            && state.service(&service.host).is_none()
+        {
+            return false;
+        }
         let addresses = service
             .place
             .iter()

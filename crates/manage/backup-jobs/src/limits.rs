@@ -40,3 +40,9 @@ pub(crate) const NAMED_MAX: usize = 20;
 pub(crate) const ID_DIGITS_MIN: usize = 8;
 
 const _: () = assert!(QUERY_TIME_MAX.as_secs() < api::limits::REQUEST_TIME_MAX.as_secs());
+
+/// No configuration backup expires before this age, so that one from just before a mistake remains.
+pub(crate) const CONFIGURATION_AGE_MIN: Duration = Duration::from_hours(7 * 24);
+
+/// Expired configuration backups for each host that start a prune.
+pub(crate) const CONFIGURATION_BACKLOG: usize = 30;

@@ -174,10 +174,8 @@ impl Jobs {
     /// The backups in a repository, oldest first.
     #[boxed::future]
     pub async fn list(&self, admin: &Admin, name: &str) -> Result<Vec<BackupInfo>, Problem> {
-        let mut worker = self.worker(admin, name)?;
         self.results.try_exchange(admin).await;
-        // On some servers, a file that a running job is uploading looks corrupt.
-        worker.results.take_if(|_| self.is_busy(name));
+        let worker = self.reader(admin, name)?;
         let may_inherit = self.results.may_inherit(&worker.repository);
         let mut listed = self.query(&worker, Operation::List).await;
         if may_inherit
@@ -263,6 +261,14 @@ impl Jobs {
                 )
                 .next("check that the destination is reachable")
             })?
+    }
+
+    /// A worker that may run beside a job.
+    pub(crate) fn reader(&self, admin: &Admin, name: &str) -> Result<Worker, Problem> {
+        let mut worker = self.worker(admin, name)?;
+        // On some servers, a file that a running job is uploading looks corrupt.
+        worker.results.take_if(|_| self.is_busy(name));
+        Ok(worker)
     }
 
     fn worker(&self, admin: &Admin, name: &str) -> Result<Worker, Problem> {

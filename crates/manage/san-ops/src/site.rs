@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
-use api::backup::{BackupInfo, Location, Repository};
+use api::backup::{Location, Repository};
 use api::host_setup::{MOUNTS, MountSource, NewMount};
 use api::pools::{NewPool, PoolChange};
-use api::schedule::Retention;
 use api::site::NewSiteRepository;
 use api::task::{Task, TaskKind};
 use api::{Result, problem};
@@ -169,11 +168,15 @@ pub fn store_configuration(
             [],
             format!("store the configuration of {name}"),
         ),
-        ConfigurationStep::Expire(_) => by.task(
-            TaskKind::Prune,
-            [],
-            "delete old configuration backups".to_owned(),
-        ),
+        ConfigurationStep::Expire(_) => tasks::NewTask {
+            // The refusal of an append-only server.
+            no_alert_for: &[api::Code::InvalidRequest],
+            ..by.task(
+                TaskKind::Prune,
+                [],
+                "delete old configuration backups".to_owned(),
+            )
+        },
     };
     backups::start(ops, by, repository, task, |job, _| async move {
         match step {
@@ -182,17 +185,7 @@ pub fn store_configuration(
                 identity,
                 text,
             } => job.store_configuration(name, identity, text).await,
-            ConfigurationStep::Expire(identities) => {
-                let keep = Retention {
-                    daily: 14,
-                    monthly: 12,
-                    ..Retention::default()
-                };
-                let is_own = |backup: &BackupInfo| {
-                    backup_jobs::is_configuration(backup) && identities.contains(&backup.naa)
-                };
-                job.expire(&keep, &is_own).await
-            }
+            ConfigurationStep::Expire(identities) => job.expire_configuration(&identities).await,
         }
     })
 }

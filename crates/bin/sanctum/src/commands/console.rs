@@ -56,9 +56,10 @@ impl Console {
         }
         let own = Own {
             secret,
-            socket: socket.unwrap_or_else(|| {
-                crate::destination::local_socket(crate::destination::Subject::Site)
-            }),
+            socket: match socket {
+                Some(given) => given,
+                None => crate::destination::local_socket(crate::destination::Subject::Site).await,
+            },
         };
         let router = Router::new().fallback(answer).with_state(Arc::new(own));
         let serving = axum::serve(listener, router);

@@ -69,7 +69,13 @@ impl Sessions {
     pub(crate) fn merge(&mut self, shared: &mut Shared, now: Instant, clock: u64) -> bool {
         let (Self(local, exchanged), before) = (self, shared.clone());
         let clock = Clock { now, millis: clock };
+        let is_full = shared.0.len() >= limits::SHARED_SESSIONS_MAX;
         shared.0.retain(|id, entry| {
+            // To a node with a fast clock, a new session looks idle. That node must not end it for the others.
+            let next_activity = now + 2 * limits::SHARED_ACTIVITY;
+            if !exchanged.contains_key(id) && !clock.session(entry).counts(next_activity) {
+                return !is_full;
+            }
             if exchanged.insert(id.clone(), (now, true)).is_none() {
                 local.insert(id.clone(), clock.session(entry));
             }
@@ -163,6 +169,20 @@ mod tests {
             let stored = site.record.clone();
             assert!(site.merge(0) && !site.works(0, &opened));
             site.record = stored;
+        }
+    }
+
+    #[test]
+    fn a_node_with_a_fast_clock_ends_no_active_session() {
+        for skew in [30, 59, 60, 600_000] {
+            let (mut site, opened) = Site::signed_in();
+            for minutes in 0..200 {
+                site.minutes = minutes;
+                let (now, clock) = (site.now(), 1_000_000 + (minutes + skew) * 60_000);
+                site.nodes[1].merge(&mut site.record, now, clock);
+                site.merge(0);
+                assert!(site.works(0, &opened), "{skew} minutes fast");
+            }
         }
     }
 

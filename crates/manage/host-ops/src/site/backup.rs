@@ -13,7 +13,7 @@ use changes::host_backup::{self, HostBackup};
 use changes::{Admin, By};
 use cluster_ops::StepError;
 use cluster_ops::members::look;
-use cluster_ops::site::{Service, node_of, services};
+use cluster_ops::site::{ADD_ADVICE, Service, node_of, services, unmanaged_sans};
 use jiff::Timestamp;
 use node::limits::CALL_TIME_MAX;
 use node::node::Node;
@@ -279,9 +279,11 @@ impl Run<'_> {
             return Err(problem!(Refused, "{}", failures.join("; "))
                 .next("fix the cause, then run `sanctum site backup run`"));
         }
+        let lack = omitted(self.node).map(|it| format!("; warning: {it}"));
         self.running.conclude(&format!(
-            "backed up the configuration of the cluster and of {count} services to repository {}",
-            self.stored.repository
+            "backed up the configuration of the cluster and of {count} services to repository {}{}",
+            self.stored.repository,
+            lack.unwrap_or_default()
         ));
         Ok(())
     }
@@ -368,6 +370,13 @@ impl Run<'_> {
     }
 }
 
+/// Names the SANs whose settings and keys the site cannot read.
+fn omitted(node: &Node) -> Option<String> {
+    let names = look(node, unmanaged_sans).join(", ");
+    (!names.is_empty())
+        .then(|| format!("the backup omits {names}, which the site does not manage: {ADD_ADVICE}"))
+}
+
 /// The failing health check, if any.
 pub fn check(ops: &HostOps) -> Option<HealthCheck> {
     let node = node_of(ops.cluster()).ok()?;
@@ -384,7 +393,8 @@ pub fn check(ops: &HostOps) -> Option<HealthCheck> {
             // A restored cluster has the settings, but no record of runs. It starts one at once.
             let since = runs.last_success.unwrap_or(stored.created);
             (Timestamp::now() > since + 2 * limits::SITE_BACKUP_INTERVAL)
-                .then(|| format!("no run has succeeded since {since:.0}"))?
+                .then(|| format!("no run has succeeded since {since:.0}"))
+                .or_else(|| omitted(&node))?
         }
         Err(problem) => problem.what,
     };

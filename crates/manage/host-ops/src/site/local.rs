@@ -14,8 +14,14 @@ use crate::{HostOps, limits};
 fn runtime_directory(ops: &HostOps, role: ServiceRole) -> Option<PathBuf> {
     let own = ops.socket_access().socket().path().parent()?;
     let other = own.with_file_name(role.name());
-    (own.ends_with(ServiceRole::Node.name()) && other.join(api::SOCKET_NAME).exists())
-        .then_some(other)
+    // A stopped service has no socket.
+    let settings = ops
+        .data_dir()
+        .path()
+        .with_file_name(role.name())
+        .join("settings");
+    let is_set_up = other.join(api::SOCKET_NAME).exists() || settings.exists();
+    (own.ends_with(ServiceRole::Node.name()) && is_set_up).then_some(other)
 }
 
 /// Site tokens of the SAN and the branch cache on this host. A service without addresses gets those of the node.
@@ -64,7 +70,7 @@ pub async fn tokens(ops: &HostOps) -> Result<Vec<String>> {
 #[boxed::future]
 pub async fn give_directory(ops: &HostOps, path: PathBuf) -> Result<()> {
     let san = runtime_directory(ops, ServiceRole::San);
-    let san = san.ok_or_else(|| {
+    let san = san.filter(|it| it.exists()).ok_or_else(|| {
         problem!(Refused, "the SAN service of this host is not running")
             .next("run `systemctl start sanctum-san`")
     })?;

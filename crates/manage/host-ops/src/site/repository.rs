@@ -3,7 +3,7 @@
 use api::backup::Location;
 use api::site::NewSiteRepository;
 use cluster_ops::members::look;
-use cluster_ops::site::{Service, node_of, services};
+use cluster_ops::site::{ADD_ADVICE, Service, node_of, services, unmanaged_sans};
 use cluster_ops::{Error, Progress, StepError};
 use node::node::Node;
 use peer_api::site::SharedRepository;
@@ -35,7 +35,15 @@ pub async fn add(
 ) -> Result<(), Error> {
     let node = node_of(ops.cluster())?;
     let sans = pool_sans(&node);
-    if sans.is_empty() {
+    let mut unmanaged = look(&node, unmanaged_sans);
+    unmanaged.retain(|san| look(&node, |state| state.pool_on(san).is_some()));
+    for san in &unmanaged {
+        let refusal = async { Err(StepError::new("the site does not manage it", ADD_ADVICE)) };
+        let _ = progress
+            .step(format!("add the repository on {san}"), refusal)
+            .await;
+    }
+    if sans.is_empty() && unmanaged.is_empty() {
         return Err(Error::Site(
             "the site has no pool to back up".to_owned(),
             "create one with `sanctum site add-pool`",

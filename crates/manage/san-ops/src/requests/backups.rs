@@ -161,18 +161,10 @@ pub async fn list(ops: SanOps, name: String) -> Result<Vec<BackupInfo>> {
 #[boxed::future]
 pub async fn configuration(ops: SanOps, names: changes::Names, by: By) -> Result<String> {
     let (name, backup) = names;
+    let text = ops.backups.read_configuration(&ops, &name, &backup).await?;
     let what = format!("read the configuration backup {backup}");
-    let task = by.task(
-        TaskKind::Restore,
-        [ObjectType::Repository.named(&name)],
-        what,
-    );
-    let (ops, by) = (&ops, &by);
-    let read = ops.tasks().run(task, |running| async move {
-        let job = ops.backups.begin(ops, by, &name, &running).await?;
-        job.read_configuration(&backup).await
-    });
-    read.await
+    ops.record(&by, "configuration-read", &name, what);
+    Ok(text)
 }
 
 /// Backs up a device or a consistency group.

@@ -299,6 +299,16 @@ impl Settings {
 
 /// On a cluster node, says where the repositories of the VMs are.
 async fn name_vm_repositories(context: &Context) {
+    if context
+        .client
+        .site()
+        .await
+        .is_ok_and(|site| site.managed_by.is_some())
+    {
+        eprintln!(
+            "note: this lists only one SAN of the site; on a node, see `sanctum vm backup list` for the backups of VMs"
+        );
+    }
     let pools = context.client.cluster_pools().await.unwrap_or_default();
     for pool in pools.iter().filter(|pool| !pool.repositories.is_empty()) {
         eprintln!(

@@ -143,7 +143,7 @@ impl Prepare {
 
 /// A client of this host's node. Where the packages are installed, a new host first gets a node and a SAN.
 pub(super) async fn first_host(default: &Client, networks: &Networks) -> Result<Client, Failure> {
-    if Unit::of(ServiceRole::Node.name()).is_none() {
+    if Unit::of(ServiceRole::Node.name()).is_none() || crate::destination::is_san_a_node().await {
         return running_host(default, networks).await;
     }
     if is_set_up(ServiceRole::Witness) {
