@@ -56,13 +56,8 @@ pub fn repository(admin: &Admin, name: &str) -> Result<Repository, Problem> {
         .repositories
         .iter()
         .find(|repository| repository.name == name);
-    found.cloned().ok_or_else(|| {
-        Problem::new(
-            Code::NotFound,
-            format!("backup repository {name} does not exist"),
-        )
-        .next("check the name with `sanctum backup repository list`")
-    })
+    let what = format!("backup repository {name}");
+    changes::named(found.cloned(), "backup repository", &what)
 }
 
 impl Jobs {
@@ -187,13 +182,8 @@ impl Jobs {
             // Another host may have recorded the deletion of backups that the first worker did not know.
             listed = self.query(&worker, Operation::List).await;
         }
-        let listed = listed.map_err(|mut problem| {
-            problem.what = format!(
-                "cannot list the backups in repository {name}: {}",
-                problem.what
-            );
-            problem
-        });
+        let what = format!("cannot list the backups in repository {name}");
+        let listed = listed.map_err(|problem| problem.context(&what));
         catalog::listed(&self.results, &worker.repository, listed?)
     }
 

@@ -58,10 +58,8 @@ pub(crate) fn choose(node: &Node, name: Option<&str>) -> Result<String> {
 
 /// The volume of a pool disk.
 pub(crate) fn volume_of(state: &State, disk: &str) -> Result<Volume> {
-    let found = state.disks.get(disk).ok_or_else(|| {
-        problem!(NotFound, "cluster disk {disk} does not exist")
-            .next("check the name with `sanctum cluster disk list`")
-    })?;
+    let what = format!("cluster disk {disk}");
+    let found = changes::named(state.disks.get(disk), "cluster disk", &what)?;
     found.volume.clone().ok_or_else(|| {
         problem!(Refused, "cluster disk {disk} is not in a pool")
             .next("manage its device on the SAN, or move it to a pool with `sanctum vm disk move`")

@@ -247,13 +247,8 @@ impl Results {
                 .next("check `sanctum health`, then try again")),
             }
         };
-        exchanged.await.map_err(|mut problem| {
-            problem.what = format!(
-                "old backups are kept because the findings of the other gateways are unknown: {}",
-                problem.what
-            );
-            problem
-        })
+        let what = "old backups are kept because the findings of the other gateways are unknown";
+        exchanged.await.map_err(|problem| problem.context(what))
     }
 
     fn offers(&self, admin: &Admin) -> Option<Vec<Offer>> {

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use api::people::UserRole;
 use api::{Code, Problem};
-use auth::{Caller, Credential};
 use iscsi_target::Service;
 use jiff::Timestamp;
 use san_config::{Ceph, Device};
@@ -265,16 +263,7 @@ impl Admin {
             view.state.version,
             view.state.settings.clone().unwrap_or_default(),
         );
-        let caller = Caller {
-            name: "gateway group".to_owned(),
-            role: Some(UserRole::Administrator),
-            proof: Credential::Here,
-        };
-        let by = By {
-            caller,
-            expect: None,
-            why: None,
-        };
+        let by = By::local("gateway group".to_owned());
         let what = format!("apply version {version} of the shared settings");
         for step in local.without_replaced(&shared).into_iter().chain([shared]) {
             let (active, secret) = (&self.current()?.document, |name: &str| self.secret_of(name));

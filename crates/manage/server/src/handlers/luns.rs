@@ -19,13 +19,8 @@ pub(super) fn routes() -> Routes {
 async fn add(admin: Admin, target: String, by: By, lun: NewLun) -> Result<LunAdded> {
     let what = format!("add device {} to target {target}", lun.device);
     let changed = admin.edit(by, what, move |document| {
-        if document.iscsi.device(&lun.device).is_none()
-        {
-            return Err(
-                problem!(NotFound, "device {} does not exist", lun.device)
-                    .next("check the name with `sanctum device list`"),
-            );
-        }
+        let what = format!("device {}", lun.device);
+        changes::named(document.iscsi.device(&lun.device), "device", &what)?;
         for other in &document.iscsi.targets {
             if let Some(used) = other.luns.iter().find(|used| used.device == lun.device) {
                 let what = format!(

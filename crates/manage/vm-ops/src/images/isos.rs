@@ -1,7 +1,7 @@
 //! The ISO library: read-only pool disks that any number of VMs use as CD-ROMs.
 
+use api::Result;
 use api::vm_images::{ISO_CHECKSUM_BYTES, Iso};
-use api::{Result, problem};
 use cluster::State;
 use cluster::model::Disk;
 use cluster::pool::Lock;
@@ -26,11 +26,8 @@ pub(crate) fn list(state: &State) -> Vec<Iso> {
 }
 
 pub(crate) fn find(node: &Node, name: &str) -> Result<Disk> {
-    let disk = look(node, |state| state.disks.get(name).cloned());
-    disk.filter(Disk::is_iso).ok_or_else(|| {
-        problem!(NotFound, "ISO image {name} does not exist")
-            .next("check the name with `sanctum vm iso list`")
-    })
+    let disk = look(node, |state| state.disks.get(name).cloned()).filter(Disk::is_iso);
+    changes::named(disk, "vm iso", &format!("ISO image {name}"))
 }
 
 pub(crate) async fn add(
