@@ -236,8 +236,12 @@ def test_tests_can_be_given_up(context: Context) -> None:
     with site(context) as there:
         there.add("anna", "administrator")
         anna = there.signed_in("anna")
+        there.add("otto", "operator")
+        otto = there.signed_in("otto")
         wanted = {"nodes": [], "disks": [{"portal": "10.44.0.99:3260"}], "consent": False}
         begun = anna.ask("POST", "/validation", wanted).json()["id"]
+        task = anna.ask("GET", "/tasks").json()[-1]["id"]
+        expect_equal(otto.ask("DELETE", f"/tasks/{task}").status, 403, "an operator cancels its task")
         expect_equal(anna.ask("DELETE", f"/validation/{begun}").status, 200, "given up")
 
         def ended() -> bool:

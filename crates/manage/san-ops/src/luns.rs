@@ -44,10 +44,10 @@ pub async fn create(ops: SanOps, by: By, new: LunSetup) -> Result<LunCreation> {
         add_to(plan, device.clone(), &rules, exists)
     };
     let plan = add_lun(&plan.target)?;
-    let promised = (plan.lun, plan.user.clone());
+    let promised = plan.clone();
     let extend = std::sync::Arc::new(move |target: &Target| {
         let plan = add_lun(target).ok()?;
-        ((plan.lun, plan.user) == promised).then_some(plan.target)
+        (plan.response() == promised.response()).then_some(plan.target)
     });
     let generated = account
         .as_ref()

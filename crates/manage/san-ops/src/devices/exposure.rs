@@ -6,7 +6,7 @@ use changes::{Admin, NewSecrets, fresh};
 use secrecy::SecretString;
 use settings::Document;
 
-/// Adds the LUN to a target that has changed meanwhile, unless the LUN would get another number or CHAP user.
+/// Adds the LUN to a target that has changed meanwhile, unless that makes the response to the request wrong.
 type Extend = std::sync::Arc<dyn Fn(&Target) -> Option<Target> + Send + Sync>;
 
 #[derive(Clone)]

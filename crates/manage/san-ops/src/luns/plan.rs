@@ -13,6 +13,12 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// What the response to the request depends on.
+    pub(super) fn response(&self) -> impl Eq {
+        let is_shared = self.target.allow_multiple;
+        (self.lun, &self.user, &self.warnings, is_shared)
+    }
+
     pub(super) fn warn(&mut self, warning: String) {
         if !self.warnings.contains(&warning) {
             self.warnings.push(warning);
