@@ -242,6 +242,7 @@ def test_tests_can_be_given_up(context: Context) -> None:
         begun = anna.ask("POST", "/validation", wanted).json()["id"]
         task = anna.ask("GET", "/tasks").json()[-1]["id"]
         expect_equal(otto.ask("DELETE", f"/tasks/{task}").status, 403, "an operator cancels its task")
+        expect(anna.ask("POST", "/validation", wanted).json()["id"] != begun, "a second run has its own report")
         expect_equal(anna.ask("DELETE", f"/validation/{begun}").status, 200, "given up")
 
         def ended() -> bool:

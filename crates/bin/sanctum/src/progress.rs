@@ -15,7 +15,7 @@ use crate::limits;
 /// Waits until the task ends. The wait has no bound of its own: the task ends, or a person presses
 /// ctrl-C, or the service goes away.
 pub(crate) async fn follow(client: &Client, task: Task) -> Result<Task, Failure> {
-    follow_until(client, task, tokio::signal::ctrl_c()).await
+    start(client, async { Ok(task) }, |task| task).await
 }
 
 /// Sends a request that starts a task, and follows it. Ctrl-C during the request also cancels the task.
@@ -28,39 +28,25 @@ pub(crate) async fn start<T>(
     let mut interrupts =
         interrupts.map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
     let mut response = request.await?;
-    let interrupt = async {
-        interrupts.recv().await;
-        Ok(())
-    };
-    *task(&mut response) = follow_until(client, task(&mut response).clone(), interrupt).await?;
-    Ok(response)
-}
-
-async fn follow_until(
-    client: &Client,
-    mut task: Task,
-    interrupt: impl Future<Output = io::Result<()>>,
-) -> Result<Task, Failure> {
-    let mut interrupt = std::pin::pin!(interrupt);
-    let bar = bar(&task);
+    let task = task(&mut response);
+    let bar = bar(task);
     let mut asked_to_cancel = false;
     while task.state == TaskState::Running {
-        show(&bar, &task);
+        show(&bar, task);
         let query = TaskQuery {
             after: Some(task.version),
         };
         tokio::select! {
-            next = client.task(task.id, &query) => task = next.map_err(interrupted)?,
-            interrupt = &mut interrupt, if !asked_to_cancel => {
-                interrupt.map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
+            next = client.task(task.id, &query) => *task = next.map_err(interrupted)?,
+            _ = interrupts.recv(), if !asked_to_cancel => {
                 asked_to_cancel = true;
                 bar.set_message("canceling");
-                task = client.cancel_task(task.id).await?;
+                *task = client.cancel_task(task.id).await?;
             }
         }
     }
     bar.finish_and_clear();
-    outcome(task)
+    outcome(task.clone()).map(|_| response)
 }
 
 /// The failure when a running task can no longer be followed.

@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::cluster::{NewValidation, ValidationEntry, ValidationView};
+use api::cluster::{
+    NewValidation, ValidationEntry, ValidationQuery, ValidationStarted, ValidationView,
+};
 use api::task::{ObjectType, TaskKind};
 use api::{Code, Problem, Result, problem};
-use changes::Admin;
+use changes::{Admin, By};
 use cluster_ops::ClusterHost;
 use node::admit::Guest;
 use node::links::{Links, Place};
@@ -16,12 +18,14 @@ use node::route::Route;
 use node::trust::Token;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tasks::{NewTask, Running, blocking};
+use tasks::{Running, blocking};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use validation::{About, Account, Answer, Asked, Choice, Host, Performer, Plan, Request, Source};
 
 use crate::limits;
+
+const LIST_REPORTS: &str = "list the reports with `sanctum cluster report list`";
 
 /// This host's part in validation, and the runs that were started here.
 #[derive(Debug)]
@@ -109,8 +113,8 @@ impl Host for Other {
     }
 }
 
-/// What this host says of itself to tests.
-fn about(validator: &Validator) -> Result<About> {
+/// This host as the tests see it now.
+fn own_host(validator: &Validator) -> Result<Arc<Own>> {
     let clustered = &validator.host;
     let options = clustered.options();
     let document = &validator.admin.current()?.document;
@@ -134,7 +138,8 @@ fn about(validator: &Validator) -> Result<About> {
         });
         disks.extend(known);
     }
-    Ok(About {
+    let performer = validator.performer.clone();
+    performer.set_about(About {
         name: options.name.clone(),
         host: options.trust.fingerprint().to_string(),
         version: options.version.clone(),
@@ -144,33 +149,29 @@ fn about(validator: &Validator) -> Result<About> {
             .unwrap_or_else(|| format!("iqn.2026-11.local.sanctum:host.{}", options.name)),
         data_dir: validator.admin.data_dir().path().to_owned(),
         disks,
-    })
+    });
+    let name = options.name;
+    Ok(Arc::new(Own { name, performer }))
 }
 
 /// Performs one test for the host that runs a validation.
 #[boxed::future]
 pub async fn perform(validator: &Validator, request: Request) -> Result<Answer> {
-    validator.performer.set_about(about(validator)?);
-    let answer = validator.performer.perform(request).await;
+    let answer = own_host(validator)?.performer.perform(request).await;
     answer.map_err(|error| {
         Problem::new(Code::Refused, error.to_string()).next("see the validation report")
     })
 }
 
-/// Starts a run as a task of `user`, and returns the number of its report.
+/// Starts a run as a task, and returns the number of its report.
 #[boxed::future]
-pub async fn begin(validator: &Validator, user: &str, new: NewValidation) -> Result<u64> {
-    let clustered = &validator.host;
-
-    validator.performer.set_about(about(validator)?);
+pub async fn begin(own: Arc<Validator>, by: By, new: NewValidation) -> Result<ValidationStarted> {
+    let (validator, clustered) = (&*own, &own.host);
     let choice = Choice::new(&new.only, &new.skip).map_err(|error| {
         Problem::new(Code::InvalidRequest, error.to_string())
             .next("choose one of the listed tests or categories")
     })?;
-    let mut hosts: Vec<Arc<dyn Host>> = vec![Arc::new(Own {
-        name: clustered.options().name,
-        performer: validator.performer.clone(),
-    })];
+    let mut hosts: Vec<Arc<dyn Host>> = vec![own_host(validator)?];
     for secret in &new.nodes {
         hosts.push(Arc::new(by_token(clustered, secret.expose()).await?));
     }
@@ -197,6 +198,8 @@ pub async fn begin(validator: &Validator, user: &str, new: NewValidation) -> Res
         .await?
         .map_err(|error| tasks::internal(&error))?;
     let mut runs = validator.runs.lock();
+    // A run in progress has no file yet.
+    let id = runs.keys().fold(id, |id, other| id.max(other + 1));
     // A run that has ended is read from its file.
     runs.retain(|_, under| !under.run.borrow().has_ended());
     if runs.len() >= limits::VALIDATIONS_MAX {
@@ -205,7 +208,7 @@ pub async fn begin(validator: &Validator, user: &str, new: NewValidation) -> Res
     }
     let objects = [ObjectType::Cluster.named(&clustered.options().name)];
     let what = "validate the cluster".to_owned();
-    let mut new = NewTask::new(user, TaskKind::Verify, objects, what);
+    let mut new = by.task(TaskKind::Verify, objects, what);
     new.has_own_limit = true;
     let task = validator.admin.tasks().spawn(new, |running| {
         let work = boxed::spawn_on(
@@ -215,7 +218,7 @@ pub async fn begin(validator: &Validator, user: &str, new: NewValidation) -> Res
         async { work.await.map_err(|error| tasks::internal(&error))? }
     })?;
     runs.insert(id, Under { run, task: task.id });
-    Ok(id)
+    Ok(ValidationStarted { id })
 }
 
 /// Runs the tests until the task is canceled, and stores their report.
@@ -266,11 +269,6 @@ pub async fn check_fencing(
         return Err(problem!(Busy, "a validation run is in progress")
             .next("wait for it to finish, then try again"));
     }
-    validator.performer.set_about(about(validator)?);
-    let own = Arc::new(Own {
-        name: node.name().to_owned(),
-        performer: validator.performer.clone(),
-    });
     let is_up = |other: &Other| {
         node.member().voter().look(|state| {
             state
@@ -283,7 +281,7 @@ pub async fn check_fencing(
         .into_iter()
         .find(is_up)
         .map(|other| Arc::new(other) as Arc<dyn Host>);
-    Ok(validation::check_fencing(own, other, disk).await)
+    Ok(validation::check_fencing(own_host(validator)?, other, disk).await)
 }
 
 fn sources(new: &NewValidation) -> Vec<Source> {
@@ -382,10 +380,7 @@ fn members(node: &node::node::Node) -> Vec<Other> {
             Some(Other {
                 name: one.name.clone(),
                 links: node.member().links().clone(),
-                place: Place {
-                    host: one.host.parse().ok()?,
-                    addresses: one.addresses.clone(),
-                },
+                place: Place::of(&one.host, &one.addresses)?,
                 route: peer_api::VALIDATE,
             })
         };
@@ -393,18 +388,16 @@ fn members(node: &node::node::Node) -> Vec<Other> {
     })
 }
 
-/// The progress of a run after line `after`. Waits a limited time for news.
+/// The progress of a run after a line. Waits a limited time for news.
 #[boxed::future]
-pub async fn follow(validator: &Validator, id: u64, after: usize) -> Result<ValidationView> {
-    let runs = &validator.runs;
+pub async fn follow(own: Arc<Validator>, id: u64, from: ValidationQuery) -> Result<ValidationView> {
+    let (runs, after) = (&own.runs, from.after);
     let run = runs.lock().get(&id).map(|under| under.run.clone());
     let Some(mut run) = run else {
-        let path = directory(validator).join(format!("{id}.json"));
-        let report = blocking(move || read(&path)).await?;
         return Ok(ValidationView {
             progress: Vec::new(),
             done: true,
-            report: Some(report.ok_or_else(|| unknown(id))?),
+            report: Some(stored(&own, id).await?),
         });
     };
     let news = run.wait_for(|run| run.has_ended() || run.lines.len() > after);
@@ -419,34 +412,30 @@ pub async fn follow(validator: &Validator, id: u64, after: usize) -> Result<Vali
 
 /// The report of a run as an HTML page.
 #[boxed::future]
-pub async fn html(validator: &Validator, id: u64) -> Result<String> {
-    let path = directory(validator).join(format!("{id}.json"));
-    let report = blocking(move || read::<doctor::Report>(&path)).await?;
-    Ok(report.ok_or_else(|| unknown(id))?.html())
+pub async fn html(validator: Arc<Validator>, id: u64) -> Result<String> {
+    Ok(stored::<doctor::Report>(&validator, id).await?.html())
 }
 
 /// Cancels a run. It leaves no report.
-pub fn give_up(validator: &Validator, id: u64) -> Result<()> {
+#[boxed::future]
+pub async fn give_up(validator: Arc<Validator>, id: u64) -> Result<()> {
     let runs = validator.runs.lock();
-    let under = runs
-        .get(&id)
-        .filter(|under| !under.run.borrow().has_ended());
-    let Some(under) = under else {
-        let problem = problem!(NotFound, "validation {id} is not running");
-        return Err(problem.next("list the reports with `sanctum cluster report list`"));
-    };
+    let under = runs.get(&id).filter(|it| !it.run.borrow().has_ended());
+    let under = under
+        .ok_or_else(|| problem!(NotFound, "validation {id} is not running").next(LIST_REPORTS))?;
     validator.admin.tasks().cancel(under.task).map(drop)
 }
 
-fn unknown(id: u64) -> Problem {
-    problem!(NotFound, "validation report {id} does not exist")
-        .next("list the reports with `sanctum cluster report list`")
+async fn stored<T: DeserializeOwned + Send + 'static>(own: &Validator, id: u64) -> Result<T> {
+    let path = directory(own).join(format!("{id}.json"));
+    let unknown = problem!(NotFound, "validation report {id} does not exist").next(LIST_REPORTS);
+    blocking(move || read(&path)).await?.ok_or(unknown)
 }
 
 /// The stored reports, newest first.
 #[boxed::future]
-pub async fn list(validator: &Validator) -> Result<Vec<ValidationEntry>> {
-    let directory = directory(validator);
+pub async fn list(validator: Arc<Validator>) -> Result<Vec<ValidationEntry>> {
+    let directory = directory(&validator);
     blocking(move || {
         let mut ids = ids(&directory);
         ids.reverse();

@@ -47,13 +47,13 @@ pub struct Inner {
     pub(crate) repeats: Once,
     /// Usage history of the host and its VMs.
     pub usage: Arc<monitoring::history::Store>,
-    pub(crate) validator: Validator,
+    pub(crate) validator: Arc<Validator>,
 }
 
 impl App {
     /// Creates the state. `history` is filled by [`monitoring::performance::follow`].
     pub fn new(admin: Admin, cluster: ClusterHost, history: Arc<History>) -> Self {
-        let validator = Validator::new(admin.clone(), cluster.clone());
+        let validator = Arc::new(Validator::new(admin.clone(), cluster.clone()));
         let host = HostOps::new(admin, cluster);
         let san = SanOps::new(host.clone());
         let vms = VmOps::new(san.tasks().clone(), san.events().clone(), move || {

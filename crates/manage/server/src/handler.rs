@@ -120,6 +120,7 @@ context! {
     [Admin] = |input| Ok(Self::clone(&input.app));
     [SanOps] = |input| Ok(Self::clone(&input.app));
     [VmOps] = |input| Ok(input.app.vms.clone());
+    [std::sync::Arc<host_ops::validator::Validator>] = |input| Ok(input.app.validator.clone());
     [By] = |input| input.head();
     [Page] = |input| Ok(input.head::<Params<Self>>()?.0);
     [HeaderMap] = |input| Ok(input.parts.headers.clone());

@@ -32,7 +32,6 @@ use self::routes::{Call, Routes};
 pub(crate) use self::senders::is_member;
 use self::senders::{host, member, of_node, refuse, refused};
 pub(crate) use self::site::unmanaged;
-use crate::handlers::status::service_role;
 use crate::middleware::run_to_completion;
 use crate::{App, Failed, limits};
 
@@ -221,7 +220,7 @@ async fn hello(call: Call, (): ()) -> Result<Introduction, Problem> {
                 .iter()
                 .map(api::config::Portal::socket_address);
             Ok(Introduction {
-                role: Some(service_role(document.service.role)),
+                role: Some(host_ops::host_setup::role(&call.app)?),
                 portals: portals.collect(),
                 ..own.introduction()
             })

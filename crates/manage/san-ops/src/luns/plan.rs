@@ -14,7 +14,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// What the response to the request depends on.
-    pub(super) fn response(&self) -> impl Eq {
+    pub(super) fn response(&self) -> impl Copy + Eq {
         let is_shared = self.target.allow_multiple;
         (self.lun, &self.user, &self.warnings, is_shared)
     }

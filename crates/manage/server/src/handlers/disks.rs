@@ -89,65 +89,34 @@ fn shown(admin: &Admin, id: &str) -> Result<AttachmentView> {
     Ok(view(admin, at))
 }
 
-/// What is known of attachments, with the reservations as the targets tell them now. Blocks: on
-/// threads that may.
-fn asked_again(admin: &Admin, runtime: &tokio::runtime::Handle) -> Vec<Known> {
-    runtime.block_on(refresh(admin));
-    admin.initiator().supervisor.known()
-}
-
 async fn initialize(admin: Admin, name: String, by: By, how: Initialize) -> Result<Task> {
-    admin.expected(&by)?;
-    let disk = found(&admin, name).await?;
     let wish = disks::Initialize {
         file_system: how.file_system,
         label: how.label,
         destroy: how.destroy_data,
         expect_size: how.expect_size,
     };
-    let what = format!("initialize disk {disk}");
-    let runtime = tokio::runtime::Handle::current();
-    run(
-        &admin,
-        by,
-        (TaskKind::Change, "disk-initialized"),
-        disk,
-        what,
-        move |admin, disk, running| {
-            let known = || asked_again(admin, &runtime);
-            let mut tell = |step: &'static str| running.step(step);
-            let made = disks::initialize(disk, &known, &wish, &mut tell);
-            let made = made.map_err(|error| initialize_trouble(&error))?;
-            running.initialized(made);
-            Ok(())
-        },
-    )
+    let action = (TaskKind::Change, "initialize", "disk-initialized");
+    run(&admin, by, action, name, move |disk, known, running| {
+        let made = disks::initialize(disk, known, &wish, &mut |step| running.step(step));
+        running.initialized(made.map_err(|error| initialize_trouble(&error))?);
+        Ok(())
+    })
     .await
 }
 
 async fn wipe(admin: Admin, name: String, by: By, how: Wipe) -> Result<Task> {
-    admin.expected(&by)?;
-    let disk = found(&admin, name).await?;
     let wish = disks::Wipe {
         destroy: how.destroy_data,
         expect_size: how.expect_size,
         zeroing: how.zeroing,
     };
-    let what = format!("wipe disk {disk}");
-    let runtime = tokio::runtime::Handle::current();
-    run(
-        &admin,
-        by,
-        (TaskKind::Delete, "disk-wiped"),
-        disk,
-        what,
-        move |admin, disk, running| {
-            let known = || asked_again(admin, &runtime);
-            let mut tell = |done, total| running.progress(done, total);
-            let wiped = disks::wipe(disk, &known, &wish, &mut tell);
-            wiped.map(drop).map_err(|error| wipe_trouble(&error))
-        },
-    )
+    let action = (TaskKind::Delete, "wipe", "disk-wiped");
+    run(&admin, by, action, name, move |disk, known, running| {
+        let mut report = |done, total| running.progress(done, total);
+        let wiped = disks::wipe(disk, known, &wish, &mut report);
+        wiped.map(drop).map_err(|error| wipe_trouble(&error))
+    })
     .await
 }
 
@@ -155,21 +124,28 @@ async fn wipe(admin: Admin, name: String, by: By, how: Wipe) -> Result<Task> {
 async fn run(
     admin: &Admin,
     by: By,
-    (kind, code): (TaskKind, &'static str),
-    disk: String,
-    what: String,
-    work: impl FnOnce(&Admin, &str, &Running) -> Result<()> + Send + 'static,
+    (kind, verb, code): (TaskKind, &str, &'static str),
+    name: String,
+    work: impl FnOnce(&str, &dyn Fn() -> Vec<Known>, &Running) -> Result<()> + Send + 'static,
 ) -> Result<Task> {
+    admin.expected(&by)?;
+    let disk = found(admin, name).await?;
+    let what = format!("{verb} disk {disk}");
     let claim = admin.working_on(&disk).ok_or_else(|| {
         problem!(Busy, "another operation on disk {disk} is in progress")
             .next("wait for it to finish, then try again")
     })?;
     let task = by.task(kind, [ObjectType::Disk.named(&disk)], what.clone());
-    let own = admin.clone();
+    let (own, runtime) = (admin.clone(), tokio::runtime::Handle::current());
     let entry = AuditEntry::new(code, &disk, format!("completed the task: {what}"));
     let run = move |running: Running| {
         let _claim = claim;
-        work(&own, &disk, &running).inspect(|()| own.audit(&by, &entry, None))
+        // With the reservations that the targets report now.
+        let known = || {
+            runtime.block_on(refresh(&own));
+            own.initiator().supervisor.known()
+        };
+        work(&disk, &known, &running).inspect(|()| own.audit(&by, &entry, None))
     };
     admin.tasks().spawn(task, |running| async {
         blocking(move || run(running)).await?

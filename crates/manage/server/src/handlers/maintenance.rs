@@ -4,7 +4,7 @@ use api::cluster::ClusterView;
 use api::maintenance::{DiskDevice, MaintenanceMode, ResourceOutput};
 use api::operations::table::maintenance as op;
 use api::{Problem, Result, problem};
-use changes::By;
+use changes::{By, Names};
 use cluster::Command;
 use cluster::model::{Kind, Life, NodeId, Reached, Wish};
 use cluster_ops::members::look;
@@ -17,8 +17,8 @@ use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .on(op::set_cluster_maintenance(), set_cluster_maintenance)
-        .on(op::set_role_maintenance(), set_role_maintenance)
+        .on(op::set_cluster_maintenance(), of_cluster)
+        .on(op::set_role_maintenance(), of_role)
         .on(op::stop_cluster(), stop_cluster)
         .on(op::start_cluster(), start_cluster)
         .on(op::stop_resource(), stop_resource)
@@ -27,39 +27,23 @@ pub(super) fn routes() -> Routes {
         .on(op::cluster_disk_device(), disk_device)
 }
 
-const fn on_or_off(enabled: bool) -> &'static str {
-    if enabled { "on" } else { "off" }
-}
-
-async fn set_cluster_maintenance(
-    app: App,
-    by: By,
-    MaintenanceMode { enabled }: MaintenanceMode,
-) -> Result<ClusterView> {
-    let what = format!(
-        "turned maintenance mode {} for the cluster",
-        on_or_off(enabled)
-    );
-    let command = Command::SetMaintenance {
-        role: None,
-        enabled,
+async fn set_maintenance(app: App, by: By, role: Option<String>, on: bool) -> Result<ClusterView> {
+    let (about, object) = match &role {
+        Some(name) => (name.clone(), format!("role {name}")),
+        None => ("cluster".to_owned(), "the cluster".to_owned()),
     };
-    act(&app, &by, command, "cluster", &what).await
+    let state = if on { "on" } else { "off" };
+    let what = format!("turned maintenance mode {state} for {object}");
+    let command = Command::SetMaintenance { role, enabled: on };
+    act(&app, &by, command, &about, &what).await
 }
 
-async fn set_role_maintenance(
-    app: App,
-    name: String,
-    by: By,
-    MaintenanceMode { enabled }: MaintenanceMode,
-) -> Result<ClusterView> {
-    let what = format!(
-        "turned maintenance mode {} for role {name}",
-        on_or_off(enabled)
-    );
-    let role = Some(name.clone());
-    let command = Command::SetMaintenance { role, enabled };
-    act(&app, &by, command, &name, &what).await
+async fn of_cluster(app: App, by: By, mode: MaintenanceMode) -> Result<ClusterView> {
+    set_maintenance(app, by, None, mode.enabled).await
+}
+
+async fn of_role(app: App, name: String, by: By, mode: MaintenanceMode) -> Result<ClusterView> {
+    set_maintenance(app, by, Some(name), mode.enabled).await
 }
 
 async fn stop_cluster(app: App, by: By) -> Result<ClusterView> {
@@ -74,32 +58,24 @@ async fn start_cluster(app: App, by: By) -> Result<ClusterView> {
     act(&app, &by, command, "cluster", "started the cluster").await
 }
 
-async fn stop_resource(
-    app: App,
-    (role, resource): (String, String),
-    by: By,
-) -> Result<ClusterView> {
-    let what = format!("stopped resource {resource} of role {role}");
+async fn set_resource(app: App, by: By, names: Names, wish: Wish) -> Result<ClusterView> {
+    let ((role, resource), is_start) = (names, wish == Wish::Online);
+    let done = if is_start { "started" } else { "stopped" };
+    let what = format!("{done} resource {resource} of role {role}");
     let command = Command::WishResource {
         name: role.clone(),
         resource,
-        wish: Wish::Offline,
+        wish,
     };
     act(&app, &by, command, &role, &what).await
 }
 
-async fn start_resource(
-    app: App,
-    (role, resource): (String, String),
-    by: By,
-) -> Result<ClusterView> {
-    let what = format!("started resource {resource} of role {role}");
-    let command = Command::WishResource {
-        name: role.clone(),
-        resource,
-        wish: Wish::Online,
-    };
-    act(&app, &by, command, &role, &what).await
+async fn stop_resource(app: App, names: Names, by: By) -> Result<ClusterView> {
+    set_resource(app, by, names, Wish::Offline).await
+}
+
+async fn start_resource(app: App, names: Names, by: By) -> Result<ClusterView> {
+    set_resource(app, by, names, Wish::Online).await
 }
 
 async fn role_output(app: App, role: String) -> Result<Vec<ResourceOutput>> {

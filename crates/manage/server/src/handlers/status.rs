@@ -1,9 +1,8 @@
 //! `/status`
 
 use api::Result;
-use api::view::{Count, DeviceState, ServiceRole, Status};
+use api::view::{Count, DeviceState, Status};
 use changes::Admin;
-use settings::Role;
 
 use crate::{Routes, op};
 
@@ -53,7 +52,7 @@ async fn show(admin: Admin) -> Result<Status> {
     let current = admin.current()?;
     Ok(Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        role: service_role(current.document.service.role),
+        role: host_ops::host_setup::role(&admin)?,
         pid: std::process::id(),
         uptime_seconds: status.uptime_seconds,
         data_dir: admin.data_dir().path().to_owned(),
@@ -77,15 +76,6 @@ async fn show(admin: Admin) -> Result<Status> {
         sessions: status.sessions,
         attention,
     })
-}
-
-pub(crate) const fn service_role(role: Role) -> ServiceRole {
-    match role {
-        Role::San => ServiceRole::San,
-        Role::Node => ServiceRole::Node,
-        Role::Witness => ServiceRole::Witness,
-        Role::Branch => ServiceRole::Branch,
-    }
 }
 
 fn trouble(state: &DeviceState) -> Option<&str> {
