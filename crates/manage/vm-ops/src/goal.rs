@@ -15,6 +15,8 @@ use crate::{Node, look};
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Goal {
+    /// Only the report of the task is left.
+    Reached,
     /// The database has these changes.
     Commit(Changes),
     /// A VM or disk has this snapshot.

@@ -50,6 +50,7 @@ fn unknown(why: &str) -> Problem {
 #[boxed::future]
 async fn check(node: &Node, goal: &Goal, running: &Running) -> Result<bool> {
     match goal {
+        Goal::Reached => Ok(true),
         Goal::Commit(changes) => match (
             look(node, |state| changes.found(state)),
             &changes.device_change,

@@ -93,6 +93,37 @@ fn upload(ops: &VmOps, is_iso: bool) -> String {
     ops.uploads.write("test", &id, 0, &data).unwrap().id
 }
 
+/// Describes a disk's snapshots, and checks that no last copy is lost. `recorded` is the schedule's last success.
+fn snapshots<'a>(
+    disk: &str,
+    volume: &'a san::Volume,
+    recorded: Option<jiff::Timestamp>,
+) -> Vec<&'a str> {
+    let (safety, own): (Vec<_>, Vec<_>) = volume
+        .snapshots
+        .iter()
+        .partition(|it| it.0.name.starts_with("before-rollback"));
+    let is_replaced = volume.data == "old" && !own.is_empty();
+    assert!(
+        !is_replaced || safety.iter().any(|it| it.1 == "new"),
+        "a rollback has lost the data of disk {disk}"
+    );
+    let is_scheduled = own.iter().any(|it| it.0.labels.schedule.is_some());
+    assert_eq!(
+        is_scheduled,
+        recorded.is_some() && disk.starts_with("mail"),
+        "a schedule has lost its last snapshot"
+    );
+    let names = own
+        .into_iter()
+        .map(|(info, data)| match &info.labels.schedule {
+            Some(_) if Some(info.created) > recorded => "of a run that is still due",
+            Some(_) => data.as_str(),
+            None => info.name.as_str(),
+        });
+    names.collect()
+}
+
 impl Scenario for Operation {
     type Site = Arc<Site>;
     type Service = (VmOps, Arc<Site>);
@@ -220,27 +251,7 @@ impl Scenario for Operation {
                 volume.size >= known.size && volume.is_sealed == known.iso,
                 "{volume:?} for {known:?}"
             );
-            let (safety, own): (Vec<_>, Vec<_>) = volume
-                .snapshots
-                .iter()
-                .partition(|it| it.0.name.starts_with("before-rollback"));
-            let is_replaced = volume.data == "old" && !own.is_empty();
-            assert!(
-                !is_replaced || safety.iter().any(|it| it.1 == "new"),
-                "a rollback has lost the data of disk {name}"
-            );
-            let is_scheduled = own.iter().any(|it| it.0.labels.schedule.is_some());
-            assert_eq!(
-                is_scheduled,
-                recorded.is_some() && name.starts_with("mail"),
-                "a schedule has lost its last snapshot"
-            );
-            let snapshots =
-                Vec::from_iter(own.iter().map(|(info, data)| match &info.labels.schedule {
-                    Some(_) if Some(info.created) > recorded => "of a run that is still due",
-                    Some(_) => data.as_str(),
-                    None => info.name.as_str(),
-                }));
+            let snapshots = snapshots(name, &volume, recorded);
             let mark = known.rollback.as_ref().map_or("", |_| " marked");
             write!(
                 text,

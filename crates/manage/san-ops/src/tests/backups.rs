@@ -27,14 +27,32 @@ fn link_worker() {
     assert!(link.exists(), "run `cargo build --workspace --bins` first");
 }
 
+/// The key of this restic repository has the scrypt cost N = 16. With the usual cost, opening it is most of a run's time.
+fn copy_empty_repository(to: &Path) {
+    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/repository");
+    for name in ["", "keys", "data", "index", "locks", "snapshots"] {
+        let directory = to.join(name);
+        std::fs::create_dir(&directory).unwrap();
+        // The worker does not run as root. Other users own the directory already.
+        std::os::unix::fs::chown(&directory, Some(65534), Some(65534)).ok();
+        let entries = std::fs::read_dir(from.join(name))
+            .into_iter()
+            .flatten()
+            .flatten();
+        for file in entries.filter(|it| it.path().is_file()) {
+            let copy = directory.join(file.file_name());
+            std::fs::copy(file.path(), &copy).unwrap();
+            std::fs::set_permissions(copy, PermissionsExt::from_mode(0o644)).unwrap();
+        }
+    }
+}
+
 /// Backs up `spare`, and then changes it.
 pub(super) async fn prepare(ops: &SanOps, site: &Path) {
     link_worker();
     let directory = site.join("repository");
-    std::fs::create_dir(&directory).unwrap();
+    copy_empty_repository(&directory);
     std::fs::set_permissions(site, PermissionsExt::from_mode(0o755)).unwrap();
-    // The worker does not run as root. Other users own the directory already.
-    std::os::unix::fs::chown(&directory, Some(65534), Some(65534)).ok();
     let new = json!({"settings": {"name": "nas", "location": directory}, "password": "only for this test"});
     backups::add(ops.clone(), by(), body(new)).await.unwrap();
     let image = ops.data_dir().images().unwrap().join("spare.img");
@@ -59,7 +77,10 @@ async fn damage(ops: SanOps) -> api::Result<Option<api::task::Task>> {
 
 pub(super) async fn observe(ops: &SanOps) -> String {
     let all = backups::list(ops.clone(), nas()).await.unwrap();
-    let devices = Vec::from_iter(all.into_iter().map(|backup| backup.device));
+    let devices = Vec::from_iter(
+        all.into_iter()
+            .map(|it| it.vm.map_or(it.device, |vm| vm.name)),
+    );
     format!(
         "backups of {devices:?}, fault {:?}; ",
         has_fault(ops, "nas")

@@ -135,6 +135,8 @@ pub(crate) async fn start(
             }
             record(&node, &name, result.as_ref().err(), &next).await?;
         }
+        result?;
+        running.set_goal(&crate::goal::Goal::Reached).await;
         let mut lines = vec![format!(
             "ran VM schedule {name} for {} VM{}",
             vms.len(),
@@ -142,7 +144,7 @@ pub(crate) async fn start(
         )];
         let warn = |vm| format!("warning: skipped VM {vm}, whose disks are not in a pool");
         lines.extend(skipped.iter().map(warn));
-        result.map(|()| lines.join("; "))
+        Ok(lines.join("; "))
     })
 }
 
