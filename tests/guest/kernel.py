@@ -13,8 +13,7 @@ from harness import isolation
 
 META_PACKAGE = "linux-image-cloud-amd64"
 #: The command line of a guest. Under emulation, the cryptographic self-tests take a quarter of the boot time.
-#: Without random addresses, QEMU reuses its translation of a program that runs a second time.
-ARGUMENTS = "console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable random.trust_cpu=on cryptomgr.notests norandmaps"
+ARGUMENTS = "console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable random.trust_cpu=on cryptomgr.notests"
 
 
 class Kernel:

@@ -96,7 +96,8 @@ class Guest:
             "-chardev", f"socket,id=c0,path={self.channel_path}", "-serial", "chardev:c0",
             "-netdev", f"user,id=n0{forward}", "-device", "virtio-net-pci,netdev=n0,romfile=",
             *cards, *drive, *self.devices, "-kernel", str(kernel.image), "-initrd", str(initrd),
-            "-append", ARGUMENTS,
+            # At the same addresses, QEMU knows a program's code again when it is run a second time.
+            "-append", f"{ARGUMENTS} norandmaps",
         ]  # fmt: skip
 
     # -- lines --

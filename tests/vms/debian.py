@@ -46,7 +46,7 @@ _MODULES = (
 ).split()
 _KERNEL_OPTIONS = (
     "console=ttyS0 quiet loglevel=2 mitigations=off cryptomgr.notests no_timer_check tsc=reliable nowatchdog "
-    "norandmaps init_on_alloc=0 initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions"
+    "init_on_alloc=0 initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions"
 )
 
 _INITRAMFS = """#!/bin/busybox sh
