@@ -25,7 +25,7 @@ def _host(context: Context) -> Iterator[Host]:
         yield Host(guest)
 
 
-@case(seconds=400, needs=("sanctum", "chap-md5"))
+@case(seconds=150, needs=("sanctum", "chap-md5"))
 def test_the_kernel_way(context: Context) -> None:
     """Connect, initialize, mount, target killed, service killed, offline and online, growth, disconnect: no rest."""
     name = ports.iqn("host-disk")

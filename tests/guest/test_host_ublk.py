@@ -55,7 +55,7 @@ def _kill_both_under_a_write(host: Host) -> None:
     expect_equal(host.guest.await_line("the late write", lambda line: line.startswith("late "), 60), "late 0", "it")
 
 
-@case(seconds=600, needs=("sanctum",))
+@case(seconds=240, needs=("sanctum",))
 def test_the_ublk_way(context: Context) -> None:
     """Connect, initialize, mount; process, target and service killed; growth; offline and online; no rest."""
     name = ports.iqn("ublk-disk")

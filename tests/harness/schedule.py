@@ -129,6 +129,8 @@ ALONE = (
     "branch/test_files.py::test_a_mounted_file_has_many_readers",
     "cluster/test_gateways.py::test_long_validation_*",
     "cluster/test_validation.py::test_a_good_site_is_green",
+    "guest/test_host_disks.py::test_the_kernel_way",
+    "guest/test_host_ublk.py::test_the_ublk_way",
     "vms/test_console.py::test_long_devices_templates_and_clones",
     # It compares the blackouts of two builds.
     "vms/test_blackout.py::*",

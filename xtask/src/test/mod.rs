@@ -9,7 +9,6 @@ mod tools;
 
 use std::panic::resume_unwind;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -31,14 +30,6 @@ pub(crate) struct Test {
     /// Divides the long cases into N parts of similar duration, and adds part K. With --long, runs only that part
     #[arg(long, value_name = "K/N", conflicts_with = "all")]
     pub(crate) shard: Option<Shard>,
-    /// Leaves the shard out if the build takes longer than this, so that a slow machine keeps a time limit
-    #[arg(
-        long,
-        value_name = "MINUTES",
-        requires = "shard",
-        conflicts_with = "long"
-    )]
-    pub(crate) shard_if_built_within: Option<u64>,
     /// Only these stages or Python suites; naming a suite includes the long cases
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
@@ -74,14 +65,23 @@ impl Test {
             println!("\nPython suites: {}", SUITES.join(", "));
             return Ok(true);
         }
+        let print_shard = || {
+            if let Some(shard) = self.shard {
+                println!(
+                    "\nLong tests: shard {shard}. To repeat them: cargo xtask test --long --shard {shard}"
+                );
+            }
+        };
+        print_shard();
         let summary = self.summary(root)?;
+        print_shard();
         println!("{summary}");
         Ok(summary.passed())
     }
 
     /// Runs the selection.
     pub(crate) fn summary(&self, root: &Path) -> Result<Summary> {
-        let mut plan = self.plan(root)?;
+        let plan = self.plan(root)?;
         let selected = all_stages().filter(|stage| plan.includes(stage));
         let needs: Vec<_> = selected.flat_map(|stage| stage.needs).copied().collect();
         // Installing mostly waits for the network, and the build needs none of the tools.
@@ -94,8 +94,6 @@ impl Test {
         if outcomes.iter().any(|build| !build.success) {
             return Summary::new(root, outcomes, self.strict);
         }
-        let note = self.decide_on_shard(&mut plan, outcomes.iter().map(|build| build.took).sum());
-        print!("{note}");
         for phase in SCHEDULE {
             outcomes.extend(std::thread::scope(|scope| {
                 let background = scope.spawn(|| in_turn(phase.background, &plan, Priority::Idle));
@@ -105,25 +103,7 @@ impl Test {
                 outcomes
             }));
         }
-        print!("{note}");
         Summary::new(root, outcomes, self.strict)
-    }
-
-    /// Removes the shard from the plan after a slow build. Returns the line that says which long tests run.
-    fn decide_on_shard(&self, plan: &mut Plan<'_>, build: Duration) -> String {
-        let Some(shard) = self.shard else {
-            return String::new();
-        };
-        let command = format!("cargo xtask test --long --shard {shard}");
-        match self.shard_if_built_within {
-            Some(minutes) if build.as_secs() > minutes.saturating_mul(60) => {
-                (plan.long, plan.shard) = (false, None);
-                format!(
-                    "\nLong tests: NOT RUN, because the build took over {minutes} minutes. To run them: {command}\n"
-                )
-            }
-            _ => format!("\nLong tests: shard {shard}. To repeat them: {command}\n"),
-        }
     }
 
     fn plan<'a>(&'a self, root: &'a Path) -> Result<Plan<'a>> {
@@ -183,26 +163,6 @@ mod tests {
 
     fn selected(only: &str) -> Result<Vec<&'static str>> {
         stages(&format!("--only {only}"))
-    }
-
-    #[test]
-    fn only_a_slow_build_drops_the_shard() {
-        for (limit, minutes, runs) in [
-            (Some(13), 11, true),
-            (Some(13), 16, false),
-            (None, 99, true),
-        ] {
-            let test = Test {
-                shard: "1/12".parse().ok(),
-                shard_if_built_within: limit,
-                ..Test::default()
-            };
-            let mut plan = test.plan(Path::new("/")).unwrap();
-            let note = test.decide_on_shard(&mut plan, Duration::from_mins(minutes));
-            assert!(plan.default);
-            assert_eq!(plan.runs_long_cases(), runs);
-            assert_eq!(note.contains("NOT RUN"), !runs);
-        }
     }
 
     #[test]
