@@ -185,10 +185,10 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     };
     let (stop, stopping) = watch::channel(false);
     let people = api.clone();
+    // Bind first: a token names these addresses, and the first health evaluation reports those that cannot be bound.
+    let listeners = Listeners::start(app.clone(), people.clone(), ASSETS);
     let serving = boxed::spawn_on(&api, server::serve(app.clone(), listener, stopping));
     let watchdog = watchdog::start(&app, &people, serving.abort_handle());
-    // In this order, the first health evaluation includes the addresses that cannot be bound.
-    let listeners = Listeners::start(app.clone(), people.clone(), ASSETS);
     let monitors = start_monitoring(&app, &people);
     started(&app, loaded);
 
