@@ -55,7 +55,7 @@ pub struct Opened {
 
 /// All sessions, by the sums of what browsers keep.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions(HashMap<String, Session>, shared::Exchanged);
+pub(crate) struct Sessions(HashMap<String, Session>, shared::Exchanged, shared::Ignored);
 
 impl Sessions {
     /// Signs somebody in. Of one user the oldest session makes room, and then that of anybody.

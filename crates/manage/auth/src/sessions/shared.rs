@@ -25,6 +25,9 @@ struct Entry {
 /// The sessions that this node has offered or adopted: when, and whether the record had them.
 pub(super) type Exchanged = HashMap<String, (Instant, bool)>;
 
+/// Since when this node has ignored an entry, by its ID and time of activity.
+pub(super) type Ignored = HashMap<(String, u64), Instant>;
+
 /// One moment on the monotonic clock and on the wall clock.
 struct Clock {
     now: Instant,
@@ -67,14 +70,21 @@ impl Clock {
 impl Sessions {
     /// A session that has ended on either side ends on both. Returns whether `shared` has changed.
     pub(crate) fn merge(&mut self, shared: &mut Shared, now: Instant, clock: u64) -> bool {
-        let (Self(local, exchanged), before) = (self, shared.clone());
+        let (Self(local, exchanged, ignored), before) = (self, shared.clone());
+        let (was_ignored, slack) = (std::mem::take(ignored), 2 * limits::SHARED_ACTIVITY);
         let clock = Clock { now, millis: clock };
         let is_full = shared.0.len() >= limits::SHARED_SESSIONS_MAX;
         shared.0.retain(|id, entry| {
-            // To a node with a fast clock, a new session looks idle. That node must not end it for the others.
-            let next_activity = now + 2 * limits::SHARED_ACTIVITY;
-            if !exchanged.contains_key(id) && !clock.session(entry).counts(next_activity) {
-                return !is_full;
+            let key = (id.clone(), entry.seen);
+            let is_current = clock.session(entry).counts(now + slack)
+                && Duration::from_millis(entry.seen.saturating_sub(clock.millis)) < slack;
+            // Only new activity makes an ignored session valid; a clock that is set back does not.
+            let since = was_ignored.get(&key).copied();
+            if !exchanged.contains_key(id) && (since.is_some() || !is_current) {
+                // This node's clock may be wrong, so only monotonic time ends the session for the others.
+                let since = since.unwrap_or(now);
+                ignored.insert(key, since);
+                return !is_full && now - since < limits::SESSION_IDLE_MAX + slack;
             }
             if exchanged.insert(id.clone(), (now, true)).is_none() {
                 local.insert(id.clone(), clock.session(entry));
@@ -184,6 +194,28 @@ mod tests {
                 assert!(site.works(0, &opened), "{skew} minutes fast");
             }
         }
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_revives_no_session() {
+        let (mut site, opened) = Site::signed_in();
+        site.minutes = 100;
+        assert!(!site.merge(1));
+        let now = site.now();
+        site.nodes[1].merge(&mut site.record, now, 1_000_000);
+        assert!(!site.works(1, &opened));
+        site.minutes = 181;
+        assert!(site.merge(1) && site.record == Shared::default());
+    }
+
+    #[test]
+    fn a_node_that_starts_in_the_past_adopts_no_session() {
+        let (mut site, opened) = Site::signed_in();
+        site.minutes = 30;
+        assert!(site.works(0, &opened) && site.merge(0));
+        let now = site.now();
+        site.nodes[1].merge(&mut site.record, now, 0);
+        assert!(!site.works(1, &opened));
     }
 
     #[test]
