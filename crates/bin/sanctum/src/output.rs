@@ -55,18 +55,20 @@ impl Output {
         value: &T,
         fields: Vec<(&str, String)>,
     ) -> Result<(), Failure> {
+        self.show(value, &block(fields))
+    }
+
+    /// Prints `screen`, or `value` as JSON.
+    pub(crate) fn show<T: Serialize>(self, value: &T, screen: &str) -> Result<(), Failure> {
         match self.format {
             Format::Json => json(value),
-            Format::Table => text(&block(fields)),
+            Format::Table => text(screen),
         }
     }
 
     /// Something done: a sentence, or `value` as JSON.
     pub(crate) fn done<T: Serialize>(self, value: &T, sentence: &str) -> Result<(), Failure> {
-        match self.format {
-            Format::Json => json(value),
-            Format::Table => text(&format!("{}\n", plain(sentence))),
-        }
+        self.show(value, &format!("{}\n", plain(sentence)))
     }
 }
 

@@ -9,9 +9,9 @@ use api::alerts::{
 use api::request::EventQuery;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::target::word as name_of;
 use crate::cli::Context;
 use crate::commands::event::Severity;
 use crate::failure::Failure;
@@ -135,15 +135,6 @@ where
 {
     PossibleValuesParser::new(names.iter().copied())
         .try_map(|name| serde_json::from_value(name.to_lowercase().into()))
-}
-
-/// The API's name of a value, or nothing for `None`.
-fn name_of(value: impl Serialize) -> String {
-    serde_json::to_value(value)
-        .unwrap_or_default()
-        .as_str()
-        .unwrap_or_default()
-        .to_owned()
 }
 
 impl Options {

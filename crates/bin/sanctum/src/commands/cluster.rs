@@ -2,7 +2,7 @@
 
 mod create;
 mod disk;
-mod events;
+pub(crate) mod events;
 mod file;
 mod key;
 mod log;
@@ -27,6 +27,7 @@ use ipnet::IpNet;
 
 use user_text::address::with_prefix as address;
 
+use super::target::word;
 use crate::cli::Context;
 use crate::commands::backup_file::{BackupFile, Scope};
 use crate::commands::host::{self, Purpose};
@@ -230,14 +231,6 @@ fn address_or_empty(text: &str) -> Result<Given, String> {
         return Ok(None);
     }
     address(text).map(Some)
-}
-
-/// One of `things`, as the API names it in JSON and on the command line.
-fn word<T: serde::Serialize>(thing: &T) -> String {
-    match serde_json::to_value(thing) {
-        Ok(serde_json::Value::String(word)) => word,
-        _ => String::new(),
-    }
 }
 
 impl Command {

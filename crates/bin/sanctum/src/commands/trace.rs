@@ -16,7 +16,7 @@ use trace::capture::{Capture, CaptureError};
 use trace::live::{Live, LiveError};
 use trace::{Filter, Options, PcapWriter, Record, Summary, Tracer};
 
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::output::{self, Format, Output};
 use crate::size;
 
@@ -203,11 +203,7 @@ fn of_file(path: &Path, mut tracer: Tracer, mut lines: Lines) -> Result<(), Fail
     let shown = path.display();
     let bad = |error: &CaptureError| {
         let next = "create a capture with `tcpdump -w FILE` or `sanctum trace --interface NAME --write FILE`";
-        Failure {
-            problem: Problem::new(Code::Internal, format!("cannot read {shown}: {error}"))
-                .next(next),
-            exit: Exit::Failed,
-        }
+        Failure::from(api::problem!(Internal, "cannot read {shown}: {error}").next(next))
     };
     let capture = if path == Path::new("-") {
         Capture::new(io::stdin())
@@ -441,12 +437,8 @@ fn refused(error: &LiveError) -> Failure {
         LiveError::Open { .. } => "run the command with sudo; capturing needs root or CAP_NET_RAW",
         LiveError::Read(_) => "check that the interface still exists and is up",
     };
-    Failure {
-        problem: Problem::new(Code::Internal, error.to_string())
-            .causes(error)
-            .next(next),
-        exit: Exit::Failed,
-    }
+    let problem = Problem::new(Code::Internal, error.to_string());
+    problem.causes(error).next(next).into()
 }
 
 #[cfg(test)]

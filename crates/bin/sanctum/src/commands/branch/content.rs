@@ -17,6 +17,7 @@ use ipnet::IpNet;
 
 use super::{edit, smb_server};
 use crate::cli::Context;
+use crate::commands::device::create::absolute;
 use crate::commands::listed;
 use crate::commands::portal::address_or;
 use crate::failure::Failure;
@@ -247,12 +248,7 @@ impl Serve {
         }
         let (directory, origin) = match is_url(&self.source) {
             true => (None, Some(self.source.clone())),
-            false => {
-                let whole = std::path::absolute(&self.source).map_err(|error| {
-                    Failure::local(format!("cannot resolve the path {}", self.source), &error)
-                })?;
-                (Some(whole), None)
-            }
+            false => (Some(absolute(self.source.as_ref())?), None),
         };
         let hashes = match (self.hashes, self.tags.is_empty()) {
             (Some(Of::All), _) | (None, true) => Hashed::All,

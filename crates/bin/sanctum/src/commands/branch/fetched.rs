@@ -3,12 +3,12 @@
 use api::branch::Fetched;
 use api::{Code, Problem};
 use branch::ShareUrl;
-use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 
 use super::status::{fetched, from_branch};
 use super::way::typed_address;
 use crate::cli::Context;
+use crate::commands::cluster::events::time as when;
 use crate::commands::count;
 use crate::failure::Failure;
 use crate::limits;
@@ -46,14 +46,6 @@ pub(super) async fn list(context: &Context) -> Result<(), Failure> {
 /// Shows the names in an `smb://` URL without percent-encoding.
 fn readable(url: &str) -> String {
     ShareUrl::parse(url).map_or_else(|_| url.to_owned(), |url| format!("{url:#}"))
-}
-
-fn when(milliseconds: u64) -> String {
-    let time = i64::try_from(milliseconds).ok();
-    let time = time.and_then(|time| Timestamp::from_millisecond(time).ok());
-    time.map_or_else(String::new, |time| {
-        time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
-    })
 }
 
 pub(super) async fn why(context: &Context, url: &str) -> Result<(), Failure> {

@@ -1,11 +1,12 @@
 //! Files with blocks, with which a branch begins.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use api::branch::{PackageExport, PackageImport};
 use clap::Subcommand;
 
 use crate::cli::Context;
+use crate::commands::device::create::absolute;
 use crate::failure::Failure;
 use crate::progress;
 
@@ -35,7 +36,7 @@ impl Command {
         let client = &context.client;
         let (task, sentence) = match self {
             Self::Export { file, path } => {
-                let file = whole(&file)?;
+                let file = absolute(&file)?;
                 let sentence = format!(
                     "exported the package to {}; load it in the branch with `sanctum branch package import`",
                     file.display()
@@ -44,7 +45,7 @@ impl Command {
                 (client.export_branch_package(&to).await?, sentence)
             }
             Self::Import { file } => {
-                let file = whole(&file)?;
+                let file = absolute(&file)?;
                 let sentence = format!("imported {} into the cache", file.display());
                 let from = PackageImport { file };
                 (client.import_branch_package(&from).await?, sentence)
@@ -53,14 +54,4 @@ impl Command {
         let done = progress::follow(client, task).await?;
         context.output.done(&done, &sentence)
     }
-}
-
-/// The service works in another directory.
-fn whole(file: &Path) -> Result<PathBuf, Failure> {
-    std::path::absolute(file).map_err(|error| {
-        Failure::local(
-            format!("cannot resolve the path {}", file.display()),
-            &error,
-        )
-    })
 }

@@ -114,7 +114,7 @@ pub(super) fn mood(event: &ClusterEvent) -> Mood {
 }
 
 /// Milliseconds since 1970 as people read them.
-pub(super) fn time(at: u64) -> String {
+pub(crate) fn time(at: u64) -> String {
     let time = i64::try_from(at).map(jiff::Timestamp::from_millisecond);
     match time {
         Ok(Ok(time)) => format!("{time:.0}"),

@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::cli::Context;
 use crate::failure::Failure;
-use crate::output::{self, Format};
+use crate::output;
 use crate::progress;
 
 /// Which part of it.
@@ -32,10 +32,7 @@ impl Log {
             seconds: self.since,
         };
         let view = progress::waiting("collecting logs", context.client.cluster_log(&query)).await?;
-        match context.output.format {
-            Format::Json => context.output.one(&view, Vec::new()),
-            Format::Table => output::text(&merged(&view)),
-        }
+        context.output.show(&view, &merged(&view))
     }
 }
 

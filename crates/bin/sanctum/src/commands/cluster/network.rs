@@ -67,7 +67,7 @@ impl Command {
                     role: purpose.into(),
                 };
                 let view = context.client.change_network(&to).await?;
-                let sentence = format!("{subnet} is now a {} network", word(&to.role));
+                let sentence = format!("{subnet} is now a {} network", word(to.role));
                 context.output.done(&view, &sentence)
             }
         }
@@ -81,7 +81,7 @@ pub(super) const HEADER: [&str; 4] = ["network", "purpose", "state", "unreachabl
 pub(super) fn row(network: &NetworkView) -> Vec<String> {
     vec![
         network.subnet.clone(),
-        word(&network.role),
+        word(network.role),
         state_word(&network.state).to_owned(),
         listed(&network.silent, ""),
     ]

@@ -74,10 +74,9 @@ pub(super) async fn run(context: &Context, at: Option<IpAddr>) -> Result<(), Fai
             }
         },
     };
-    match context.output.format {
-        Format::Json => context.output.one(&view, Vec::new()),
-        Format::Table => output::text(&screen(&view, output::color_on_stdout())),
-    }
+    context
+        .output
+        .show(&view, &screen(&view, output::color_on_stdout()))
 }
 
 /// Shows the state of a node that has no view of its cluster, such as a former node of a restored one.

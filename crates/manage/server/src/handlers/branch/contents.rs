@@ -303,12 +303,7 @@ fn accounts(
 fn free_name(user: &str, suffix: &str, taken: &dyn Fn(&str) -> bool) -> String {
     let plain = |c: &char| c.is_ascii_alphanumeric() || "-_.@".contains(*c);
     let base: String = user.chars().filter(plain).take(40).collect();
-    let base = format!("branch:{base}{suffix}");
-    let numbered = (2..=settings::limits::SECRETS + 1).map(|n| format!("{base}-{n}"));
-    std::iter::once(base.clone())
-        .chain(numbered)
-        .find(|name| !taken(name))
-        .unwrap_or(base)
+    changes::free_secret_name(&format!("branch:{base}{suffix}"), taken)
 }
 
 #[cfg(test)]

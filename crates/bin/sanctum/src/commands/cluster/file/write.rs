@@ -70,7 +70,7 @@ fn devices(machine: &Machine, rest: &mut Rest) -> Result<String, Failure> {
         all.push((keys::NUMBER.0, drive.number.into()));
         all.push(match drive.bus {
             Bus::Optical => (keys::CDROM.0, true.into()),
-            bus => (keys::BUS.0, word(&bus).into()),
+            bus => (keys::BUS.0, word(bus).into()),
         });
         if drive.reservations {
             all.push((keys::RESERVATIONS.0, true.into()));

@@ -7,7 +7,6 @@ mod place;
 use std::path::{Path, PathBuf};
 
 use api::cluster::{ClusterView, NewRole, RoleText};
-use api::request::Change;
 use api::{ClientError, Code, Problem};
 use clap::Args;
 
@@ -197,7 +196,8 @@ async fn set(
         let next = "copy your changes, then run the edit command again";
         return Err(problem.next(next).into());
     }
-    Ok(set_at(context, version, name, to).await?)
+    let client = crate::commands::settings::expecting(context, Some(version));
+    Ok(client.set_role(name, to).await?)
 }
 
 /// Changes a role with `put`, and starts over if the cluster was changed meanwhile.
@@ -219,7 +219,8 @@ pub(in super::super) async fn update(
             return context.output.done(&before, &sentence);
         }
         left -= 1;
-        match set_at(context, version, name, &wanted).await {
+        let client = crate::commands::settings::expecting(context, Some(version));
+        match client.set_role(name, &wanted).await {
             Err(ClientError::Problem(problem))
                 if left > 0 && problem.code == Code::GenerationConflict => {}
             changed => {
@@ -229,21 +230,6 @@ pub(in super::super) async fn update(
             }
         }
     }
-}
-
-/// Replaces a role, provided that the cluster's configuration is still at `version`.
-async fn set_at(
-    context: &Context,
-    version: u64,
-    name: &str,
-    to: &RoleText,
-) -> Result<ClusterView, ClientError> {
-    let change = Change {
-        expect: Some(version),
-        ..context.client.carried_change().clone()
-    };
-    let client = context.client.clone().with_change(change);
-    client.set_role(name, to).await
 }
 
 /// What a resource starts after: `address, files or cache`.

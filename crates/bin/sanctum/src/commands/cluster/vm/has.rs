@@ -91,7 +91,7 @@ pub(in super::super) fn told_machine(role: &RoleText) -> Vec<(&'static str, Stri
 
 fn describe_nic(card: &Card) -> String {
     let mut details = vec![card.address.to_string()];
-    details.extend((!card.model.is_virtio()).then(|| word(&card.model)));
+    details.extend((!card.model.is_virtio()).then(|| word(card.model)));
     details.extend(card.vlan.map(|tag| format!("VLAN {tag}")));
     format!("{}: {} ({})", card.number, card.bridge, details.join(", "))
 }
@@ -104,7 +104,7 @@ fn told_drive(role: &RoleText, drive: &Drive) -> String {
     };
     let bus = match drive.bus {
         Bus::Optical => "CD-ROM".to_owned(),
-        bus => word(&bus),
+        bus => word(bus),
     };
     let number = drive.number;
     format!("{number}: {} ({bus}{kept})", disk_of(role, &drive.on))

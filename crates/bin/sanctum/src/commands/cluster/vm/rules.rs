@@ -1,14 +1,13 @@
 //! `sanctum vm migration-settings`: the cluster's rules for moves of virtual machines.
 
-use api::cluster::{ClusterView, Moves};
-use api::request::Change;
+use api::cluster::Moves;
 use api::{ClientError, Code};
 use clap::Args;
 
 use super::on_off;
 use crate::cli::Context;
 use crate::failure::Failure;
-use crate::output::{self, Format};
+use crate::output;
 use crate::{limits, size};
 
 /// Rules to change; without any they are shown.
@@ -47,7 +46,8 @@ impl Rules {
                 return show(context, &seen.moves);
             }
             left -= 1;
-            match set(context, &seen, &wanted).await {
+            let client = crate::commands::settings::expecting(context, Some(seen.version));
+            match client.set_moves(&wanted).await {
                 // Somebody else was faster: theirs stays, too.
                 Err(ClientError::Problem(problem))
                     if left > 0 && problem.code == Code::GenerationConflict => {}
@@ -79,25 +79,8 @@ impl Rules {
 
 const READABLE: &str = "migrations now send guest memory unencrypted; allow only cluster nodes on the migration network";
 
-/// Sets rules that rest on those that were seen.
-async fn set(
-    context: &Context,
-    seen: &ClusterView,
-    to: &Moves,
-) -> Result<ClusterView, ClientError> {
-    let change = Change {
-        expect: Some(seen.version),
-        ..context.client.carried_change().clone()
-    };
-    let client = context.client.clone().with_change(change);
-    client.set_moves(to).await
-}
-
 fn show(context: &Context, moves: &Moves) -> Result<(), Failure> {
-    match context.output.format {
-        Format::Json => context.output.one(moves, Vec::new()),
-        Format::Table => output::text(&told(moves)),
-    }
+    context.output.show(moves, &told(moves))
 }
 
 fn told(moves: &Moves) -> String {

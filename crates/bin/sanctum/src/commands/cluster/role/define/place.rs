@@ -75,7 +75,7 @@ pub(in super::super::super) fn told(role: &RoleText) -> Vec<(&'static str, Strin
     let mut fields = vec![
         ("possible owners", listed(&role.possible, "all")),
         ("preferred owners", listed(&role.preferred, "none")),
-        ("priority", word(&role.priority)),
+        ("priority", word(role.priority)),
         ("failback", told_failback(role.failback)),
     ];
     if !role.apart.is_empty() {
