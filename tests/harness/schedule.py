@@ -131,6 +131,7 @@ ALONE = (
     "cluster/test_validation.py::test_a_good_site_is_green",
     "guest/test_host_disks.py::test_the_kernel_way",
     "guest/test_host_ublk.py::test_the_ublk_way",
+    "shares/test_branch_unhashed.py::test_long_readers_share_*",
     "vms/test_console.py::test_long_devices_templates_and_clones",
     # It compares the blackouts of two builds.
     "vms/test_blackout.py::*",
@@ -139,6 +140,7 @@ ALONE = (
     "ceph/test_outages.py::test_long_frozen_osd_*",
     # Branch clients stop waiting for each other when the machine is overloaded.
     "branch/test_demo.py::*",
+    "branch/test_site.py::test_many_at_once_*",
     "shares/test_branch_link.py::test_long_simultaneous_*",
     # They sync or drop the page cache of the whole machine, which other cases observe.
     "cluster/test_hosts.py::test_a_frozen_host_with_a_disk_loses_its_power",
