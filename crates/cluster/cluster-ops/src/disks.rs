@@ -11,6 +11,7 @@ use node::trust::Purpose;
 use crate::error::Error;
 use crate::host::ClusterHost;
 use crate::members::{contact, look};
+use crate::outcome::Part;
 use crate::progress::{Progress, StepError};
 
 /// A LUN that is to become a cluster disk.
@@ -63,6 +64,7 @@ pub async fn add(
         let disk = admit::disk(&node, &san, new.name, new.target, new.lun, format).await?;
         Ok(format!("{}; all nodes have access", disk.identity))
     };
+    progress.ends_with(Part::Disk(new.name.to_owned()), true);
     match progress.step(new.step(), work).await {
         Ok(()) => {
             for unused in node.find_gateways(new.name).await {
@@ -121,6 +123,7 @@ pub async fn add_third_party(
         added.map_err(Error::Command)?;
         Ok("fenced by persistent reservations only".to_owned())
     };
+    progress.ends_with(Part::Disk(new.name.to_owned()), true);
     if progress.step(new.step(), work).await.is_ok() {
         new.advise_use(progress);
     }
@@ -155,8 +158,11 @@ pub async fn remove(host: &ClusterHost, name: &str, progress: &mut Progress) -> 
     let volume = look(&node, |state| state.disks.get(name)?.volume.clone());
     let disk = name.to_owned();
     commands.insert(0, Command::RemoveDisk { name: disk });
+    let what = format!("remove cluster disk {name}");
+    progress.ends_with(Part::Disk(name.to_owned()), false);
+    progress.begin(&what).await.ok();
     node.member().ask(Command::Each { commands }).await?;
-    progress.done(format!("remove cluster disk {name}"));
+    progress.done(what);
     if let Some(volume) = volume {
         progress.advise(format!(
             "its data stays in pool {0} as an orphan; see `sanctum cluster pool show {0}`",

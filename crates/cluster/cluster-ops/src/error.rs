@@ -49,6 +49,9 @@ pub enum Error {
     /// The backup could not be restored on the first node. Holds the reason.
     #[error("cannot restore the cluster: {0}")]
     NotRestored(String),
+    /// The service stopped during a workflow. Holds the changes since its start.
+    #[error("the service stopped during the task; since its start, {0}")]
+    Interrupted(String),
     /// This host cannot take part in a restore.
     #[error("cannot restore the cluster: {0} is already a cluster node")]
     AlreadyNode(String),
@@ -154,6 +157,9 @@ impl Error {
             }
             Self::NotCreated(_) | Self::NotRestored(_) => {
                 "nothing was changed; fix the reported problem, then repeat the command"
+            }
+            Self::Interrupted(_) => {
+                "compare the task's steps with `sanctum cluster status`, then make the missing changes"
             }
             Self::UnknownNode(_) => "list the nodes with `sanctum cluster node list`",
             Self::NodeDown(_) => {

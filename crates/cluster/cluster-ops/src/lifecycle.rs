@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::error::Error;
 use crate::host::ClusterHost;
 use crate::members::{contact, dismiss, leave, look, others};
+use crate::outcome::Part;
 use crate::progress::{Progress, StepError};
 use crate::{nodes, witness};
 
@@ -57,11 +58,20 @@ pub async fn create(
         Some(token) => Some(contact(host, token, Purpose::Witness).await?),
         None => None,
     };
+    if guests.is_empty() && witness.is_none() {
+        progress.ends_with(Part::Node(host.options().name), true);
+    }
     let node = found(host, &new, progress).await?;
-    for guest in &guests {
+    for (index, guest) in guests.iter().enumerate() {
+        if index + 1 == guests.len() && witness.is_none() {
+            progress.ends_with(Part::Node(guest.introduction.name.clone()), true);
+        }
         nodes::join(&node, guest, progress).await;
     }
     if let Some(guest) = &witness {
+        if guest.introduction.portals.is_empty() {
+            progress.ends_with(Part::Witness(guest.introduction.name.clone()), true);
+        }
         witness::join(&node, guest, progress).await;
         crate::networks::mark_storage(&node, &guest.introduction.portals, progress).await;
     } else if guests.len() == 1 {
@@ -131,6 +141,7 @@ pub async fn destroy(
             progress.advise(format!("run `sanctum cluster forget` on {member}"));
         }
     }
+    progress.ends_with(Part::Membership, false);
     leave(
         host,
         &format!("remove cluster {name} from this host"),

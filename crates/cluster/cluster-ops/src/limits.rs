@@ -13,3 +13,9 @@ pub(crate) const RESTORED_NODES_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// How long the creation of a site waits for another owner of its address to answer.
 pub(crate) const ADDRESS_PROBE_TIME: Duration = Duration::from_millis(600);
+
+/// How many changes the task of an interrupted workflow lists.
+pub(crate) const CHANGES_SHOWN: usize = 24;
+
+/// How long the task of an interrupted workflow waits for quorum.
+pub(crate) const OUTCOME_TIME_MAX: Duration = Duration::from_mins(10);

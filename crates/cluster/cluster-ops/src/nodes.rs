@@ -10,6 +10,7 @@ use node::trust::Purpose;
 use crate::error::Error;
 use crate::host::ClusterHost;
 use crate::members::{contact, dismiss, leave, look, node_named, place_of, wait_until_not_voter};
+use crate::outcome::Part;
 use crate::progress::Progress;
 
 /// Adds the host that created the join token. Returns the host's name.
@@ -21,6 +22,7 @@ pub async fn add(
 ) -> Result<String, Error> {
     let node = host.needed()?;
     let guest = contact(host, token, Purpose::Join).await?;
+    progress.ends_with(Part::Node(guest.introduction.name.clone()), true);
     join(&node, &guest, progress).await;
     Ok(guest.introduction.name)
 }

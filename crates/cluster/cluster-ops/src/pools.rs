@@ -6,6 +6,7 @@ use node::admit;
 use node::trust::Purpose;
 
 use crate::members::contact;
+use crate::outcome::Part;
 use crate::{ClusterHost, Error, Progress};
 
 /// Adds the pool `remote` of the SAN that created the token.
@@ -24,6 +25,7 @@ pub async fn add(
         Ok(String::new())
     };
     let san = &san.introduction.name;
+    progress.ends_with(Part::Pool(name.to_owned()), true);
     match progress.step(format!("add pool {remote} of {san}"), work).await {
         Ok(()) => progress.advise("create a VM with `sanctum vm create NAME --disk 40G --iso FILE`, or with `sanctum vm import`"),
         Err(_) => progress.advise(format!("check the pool with `sanctum pool list` on {san}")),

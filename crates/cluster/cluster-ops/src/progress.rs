@@ -8,6 +8,11 @@ use node::links::CallError;
 use node::node::NodeError;
 
 use crate::error::Error;
+use crate::outcome::{Change, Part};
+
+/// Runs before each step, and can fail it. Receives the change that completes the workflow, if the step makes it.
+pub type Checkpoint =
+    Box<dyn Fn(&str, Option<Change>) -> boxed::BoxFuture<'static, Result<(), String>> + Send>;
 
 /// A finished step of a workflow.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -91,6 +96,8 @@ pub struct Progress {
     report: Report,
     observer: Box<dyn FnMut(&Step) + Send>,
     start_observer: Box<dyn FnMut(&str) + Send>,
+    checkpoint: Checkpoint,
+    last: Option<Change>,
 }
 
 impl fmt::Debug for Progress {
@@ -106,18 +113,33 @@ impl Progress {
             report: Report::default(),
             observer: Box::new(observer),
             start_observer: Box::new(|_| {}),
+            checkpoint: Box::new(|_, _| Box::pin(async { Ok(()) })),
+            last: None,
         }
     }
 
     /// Also calls `observer` with the description of each step that starts.
     #[must_use]
-    pub fn on_start(mut self, mut observer: impl FnMut(&str) + Send + 'static) -> Self {
-        let mut earlier = self.start_observer;
-        self.start_observer = Box::new(move |what| {
-            earlier(what);
-            observer(what);
-        });
+    pub fn on_start(mut self, observer: impl FnMut(&str) + Send + 'static) -> Self {
+        self.start_observer = Box::new(observer);
         self
+    }
+
+    /// Sets what runs before each step.
+    pub fn set_checkpoint(&mut self, checkpoint: Checkpoint) {
+        self.checkpoint = checkpoint;
+    }
+
+    /// Declares that the next step is the last, and that it adds or removes `part`.
+    pub(crate) fn ends_with(&mut self, part: Part, is_added: bool) {
+        self.last = Some(Change(part, is_added)).filter(|_| !self.report.has_failure());
+    }
+
+    /// Announces a step.
+    pub(crate) async fn begin(&mut self, what: &str) -> Result<(), StepError> {
+        (self.start_observer)(what);
+        let passed = (self.checkpoint)(what, self.last.take());
+        passed.await.map_err(|why| StepError::new(why, ""))
     }
 
     /// The report so far.
@@ -140,9 +162,11 @@ impl Progress {
         work: impl Future<Output = Result<String, StepError>>,
     ) -> Result<(), StepError> {
         let what: String = what.into();
-        (self.start_observer)(&what);
         let start = node::now();
-        let result = work.await;
+        let result = match self.begin(&what).await {
+            Ok(()) => work.await,
+            Err(error) => Err(error),
+        };
         let detail = match &result {
             Ok(detail) => detail.clone(),
             Err(error) => {

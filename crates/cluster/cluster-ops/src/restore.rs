@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::error::Error;
 use crate::host::ClusterHost;
 use crate::members::{contact, look};
+use crate::outcome::Part;
 use crate::progress::{Progress, StepError};
 use crate::{limits, nodes, witness};
 
@@ -73,6 +74,7 @@ pub async fn restore(
     let node = node.map_err(|error| Error::NotRestored(error.to_string()))?;
     progress.done(format!("restore the cluster database on {}", node.name()));
     add_members(&node, &guests, witness.as_ref(), progress).await;
+    progress.ends_with(Part::Started, true);
     if was_stopped
         || progress
             .step("start the roles", start(&node))

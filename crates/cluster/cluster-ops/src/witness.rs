@@ -8,6 +8,7 @@ use node::trust::Purpose;
 use crate::error::Error;
 use crate::host::ClusterHost;
 use crate::members::{contact, dismiss, look, place_of, wait_until_not_voter};
+use crate::outcome::Part;
 use crate::progress::Progress;
 
 /// Makes the host that created the token the witness, in place of any earlier one. Returns the host's name.
@@ -20,6 +21,9 @@ pub async fn set(
     let node = host.needed()?;
     let guest = contact(host, token, Purpose::Witness).await?;
     let previous = look(&node, |state| state.witness().map(|(_, one)| one.clone()));
+    if previous.is_none() {
+        progress.ends_with(Part::Witness(guest.introduction.name.clone()), true);
+    }
     let is_set = join(&node, &guest, progress).await;
     let name = guest.introduction.name;
     if let Some(previous) = previous.filter(|previous| is_set && previous.name != name) {

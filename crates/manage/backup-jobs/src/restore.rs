@@ -324,12 +324,15 @@ impl Job {
             test: false,
             salvage: restore.salvage,
         };
+        let record_loss = self.loss_recorder(restore);
         let restored = self.worker.start(move |session| {
-            let mut result = Ok(Vec::new());
+            let mut result = Ok(());
             let fill = |write: WriteAt<'_>| {
                 let mut image = Image { write, covered: 0 };
                 result = match session.serve(operation, &mut image) {
-                    Ok(Outcome::Restored { lost, .. }) if image.covered == size => Ok(lost),
+                    Ok(Outcome::Restored { lost, .. }) if image.covered == size => {
+                        record_loss(lost)
+                    }
                     Ok(_) => Err(unexpected()),
                     Err(problem) => Err(problem),
                 };
@@ -354,31 +357,38 @@ impl Job {
                         .next("give another device name, or another image file with --path")
                 })
             };
-            Ok((result?, file?))
+            result.and(file)
         });
-        let (lost, file) = restored.await?;
-        self.record_loss(restore, lost).await?;
-        Ok(file)
+        restored.await
     }
 
-    async fn record_loss(&self, restore: &Restore, lost: Vec<Range<u64>>) -> Result<(), Problem> {
-        if let Some(naa) = restore.device.naa.filter(|_| !lost.is_empty()) {
-            // New backups of the device will have the zeros, and must not displace those with the lost data.
-            let known = restore.others.iter().chain([&restore.backup]);
-            let time = known.fold(jiff::Timestamp::now(), |time, it| time.max(it.created));
-            for repository in &self.admin.current()?.document.repositories {
-                self.results.edit(repository, |record| {
-                    record.integrity.hold(naa.to_string(), time)
-                });
+    /// Records lost ranges. This must happen before the image gets its name, because the task then stores its goal. Blocks.
+    fn loss_recorder(
+        &self,
+        restore: &Restore,
+    ) -> impl Fn(Vec<Range<u64>>) -> Result<(), Problem> + use<> {
+        let (admin, results) = (self.admin.clone(), std::sync::Arc::clone(&self.results));
+        let (task, naa) = (self.task.clone(), restore.device.naa);
+        let known = restore.others.iter();
+        let newest = known.fold(restore.backup.created, |time, it| time.max(it.created));
+        move |lost| {
+            if let Some(naa) = naa.filter(|_| !lost.is_empty()) {
+                // New backups of the device will have the zeros, and must not displace those with the lost data.
+                let time = newest.max(jiff::Timestamp::now());
+                for repository in &admin.current()?.document.repositories {
+                    results.edit(repository, |it| it.integrity.hold(naa.to_string(), time));
+                }
+                results.save_now(&admin);
             }
-            self.results.save(&self.admin).await;
+            let warning = lost.first().map(|_| "lost data reads as zeros".to_owned());
+            task.warn(Vec::from_iter(warning));
+            let lost = lost.into_iter().map(|range| LostRange {
+                offset: range.start,
+                length: range.end - range.start,
+            });
+            task.report(|report| report.lost.extend(lost));
+            Ok(())
         }
-        let lost = lost.into_iter().map(|range| LostRange {
-            offset: range.start,
-            length: range.end - range.start,
-        });
-        self.task.report(|report| report.lost.extend(lost));
-        Ok(())
     }
 
     /// Reports a restore whose device is in the settings. Fails if the device has zeros in place of lost data.

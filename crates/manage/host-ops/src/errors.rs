@@ -35,6 +35,7 @@ pub fn cluster_problem(error: impl Into<Error>) -> Problem {
         | Error::Unreachable(_)
         | Error::NotCreated(_)
         | Error::NotRestored(_)
+        | Error::Interrupted(_)
         | Error::StopUnconfirmed(_)
         | Error::NodeDown(_)
         | Error::HasQuorum

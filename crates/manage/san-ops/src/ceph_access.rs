@@ -146,5 +146,6 @@ pub(crate) async fn call<T: Send + 'static>(
     admin: &Admin,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
+    admin.step("call Ceph").await?;
     admin.call_ceph(limits::CEPH_CALL_TIME_MAX, work).await
 }

@@ -3,7 +3,7 @@
 pub mod clone;
 pub(crate) mod deletion;
 pub(crate) mod exposure;
-mod rbd;
+pub(crate) mod rbd;
 mod registration;
 pub mod restore;
 
@@ -144,7 +144,7 @@ pub(crate) async fn create(
             Some(image) => Some(create_image(&admin, &device.name, image, &running).await?),
             None => None,
         };
-        register(&admin, by, what, (device, file, key), lun, Some(&running)).await
+        register(&admin, by, what, (device, file, key), lun, &running).await
     })?;
     Ok(DeviceTask { task, warning })
 }

@@ -25,6 +25,10 @@ use crate::limits;
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Goal {
+    /// Only the report of the task is left.
+    Finished,
+    /// Never reached: the task is writing this storage. An RBD image is reported, because another host may use it.
+    Copying(Backing),
     /// The settings have a device with this name and storage.
     Device(String, Backing),
     /// The settings have a device with this name and new image. If they do not, the image is deleted.
@@ -142,4 +146,15 @@ fn directory_of(path: &Path) -> Option<u64> {
 pub(crate) fn is_rbd(san: &Service, device: &str) -> bool {
     let config = san.config();
     config.device(device).is_some_and(|it| it.backing.is_rbd())
+}
+
+pub(crate) fn rbd_name(backing: &Backing) -> Option<String> {
+    match backing {
+        Backing::Rbd { pool, image, .. } => Some(format!("{pool}/{image}")),
+        _ => None,
+    }
+}
+
+pub(crate) fn rbd_note(backing: &Backing) -> Option<String> {
+    rbd_name(backing).map(|it| format!("RBD image {it} or {it}.partial-* may be left over"))
 }

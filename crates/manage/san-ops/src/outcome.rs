@@ -1,5 +1,6 @@
 //! Determines the outcome of the tasks that a stop of the service interrupted.
 
+use api::task::TaskKind;
 use api::{Code, Problem, Result, problem};
 use iscsi_target::provision::{self};
 use san_config::Backing;
@@ -9,7 +10,7 @@ use tasks::Running;
 use crate::backups::has_fault;
 use crate::ceph_access::retry;
 use crate::devices::deletion::{drop_unused_key, remove_unused};
-use crate::goal::{Goal, Image, is_rbd};
+use crate::goal::{Goal, Image, is_rbd, rbd_name, rbd_note};
 use crate::{SanOps, limits, pools, snapshots};
 
 /// Ends the interrupted tasks of this crate in the background.
@@ -23,10 +24,11 @@ pub(crate) async fn check(ops: SanOps, goal: Goal, running: Running) -> Result<(
     let stored = |name: &str| Some(&current.document.iscsi.device(name)?.backing);
     let list = async |name: String| ops.backups.list(&ops, &name).await.map_err(unknown);
     let is_reached = match goal {
+        Goal::Finished => true,
         Goal::Device(name, backing) if stored(&name).is_some_and(|it| is_same(it, &backing)) => {
             true
         }
-        Goal::Device(_, backing) => {
+        Goal::Device(_, backing) | Goal::Copying(backing) => {
             return Err(rbd_left(&backing).unwrap_or_else(tasks::interrupted));
         }
         Goal::NewImage(name, image)
@@ -74,6 +76,11 @@ pub(crate) async fn check(ops: SanOps, goal: Goal, running: Running) -> Result<(
         Goal::Volumes { pool, ids } => pools::find(&ops, &pool)
             .is_ok_and(|pool| ids.iter().all(|id| pool.volume(id).is_some())),
     };
+    let task = running.task();
+    // A restore warns only of lost data. A long report is not stored.
+    if let (true, TaskKind::Restore, Some(loss)) = (is_reached, task.kind, task.warnings.first()) {
+        return Err(problem!(Internal, "only a part was restored: {loss}"));
+    }
     is_reached.then_some(()).ok_or_else(tasks::interrupted)
 }
 
@@ -100,19 +107,11 @@ async fn rolled_back(ops: &SanOps, device: String, name: &str, has_begun: bool) 
 }
 
 fn rbd_left(backing: &Backing) -> Option<Problem> {
-    let left = format!("RBD image {} may be left over", rbd_name(backing)?);
-    Some(tasks::interrupted().detail(left))
+    Some(tasks::interrupted().detail(rbd_note(backing)?))
 }
 
 fn unknown(problem: Problem) -> Problem {
     problem.context("the service stopped during the task, and its outcome is unknown")
-}
-
-fn rbd_name(backing: &Backing) -> Option<String> {
-    match backing {
-        Backing::Rbd { pool, image, .. } => Some(format!("{pool}/{image}")),
-        _ => None,
-    }
 }
 
 fn is_same(one: &Backing, other: &Backing) -> bool {

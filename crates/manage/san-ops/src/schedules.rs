@@ -1,6 +1,6 @@
 //! Runs the snapshot, backup and verify schedules of a SAN.
 
-mod snapshot_job;
+pub(crate) mod snapshot_job;
 
 use ::schedules::{Entry, Source};
 use api::schedule::{Expiring, Schedule, ScheduleJob, ScheduleView};
@@ -31,7 +31,7 @@ pub(crate) async fn follow(ops: SanOps) {
         let mut ticks = tasks::ticks(limits::SCHEDULE_TICK);
         loop {
             ticks.tick().await;
-            snapshot_job::free_space(&ops).await;
+            snapshot_job::free_space(&ops, san_config::snapshot::FREE_PERCENT_MIN).await;
         }
     };
     tokio::join!(
@@ -176,6 +176,7 @@ fn start_claimed(ops: &SanOps, by: By, schedule: Schedule) -> Result<Task> {
             .await
             .unwrap_or_else(|error| Err(tasks::internal(&error)));
         if result.is_ok() {
+            running.set_goal(&crate::goal::Goal::Finished).await;
             Box::pin(shared_schedules::review_made(&ops, &schedule)).await;
         }
         record_result(&ops, &schedule, started, result.as_ref().err());

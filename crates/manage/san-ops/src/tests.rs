@@ -1,12 +1,14 @@
 //! Runs the operations that create, delete or replace data under the step driver, on the real data path with image files.
 
 mod backups;
+mod rbd;
 mod schedules;
 mod vm_backups;
 
 use std::fmt::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use api::Result;
 use api::task::Task;
@@ -16,6 +18,7 @@ use changes::testing::{Faults, by, serving};
 use cluster_ops::{ClusterHost, HostOptions};
 use host_ops::HostOps;
 use node::pool::{NewVolume, Source};
+use node::trust::Keyring;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use step_driver::{Fault, Scenario, Steps, drive, outcome};
@@ -28,6 +31,8 @@ use crate::{SanOps, devices, luns, pools, requests};
 
 const MIB: u64 = 1 << 20;
 const VOLUME: &str = "00000000000000000000000000000001";
+
+static KEYRING: LazyLock<Keyring> = LazyLock::new(|| Keyring::create(&"1".repeat(32)).unwrap());
 
 fn body<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
@@ -51,6 +56,8 @@ struct Operation {
     resumes: bool,
     /// Whether the site has the repository `nas`, with a backup of `spare`.
     has_backup: bool,
+    /// Whether the complete operation reports lost data.
+    loses_data: bool,
     /// A further request that prepares the site.
     setup: Option<fn(SanOps) -> Started>,
 }
@@ -62,15 +69,13 @@ impl Operation {
             unfinished: None,
             resumes: true,
             has_backup: false,
+            loses_data: false,
             setup: None,
         }
     }
 
     fn check(&self) {
-        println!(
-            "{} runs",
-            drive(self).unwrap_or_else(|error| panic!("{error}"))
-        );
+        step_driver::check(self);
     }
 }
 
@@ -177,8 +182,7 @@ impl Scenario for Operation {
         )
         .await
         .unwrap();
-        let owner =
-            json!({"name": "site", "id": "1".repeat(32), "tag": 300, "public_key": "2".repeat(64)});
+        let owner = json!({"name": "site", "id": "1".repeat(32), "tag": 300, "public_key": san_config::info::hex(&KEYRING.signer_public())});
         let granted = ops.edit(by(), "grant".into(), |document| {
             document.iscsi.pools[0].cluster = Some(body(owner));
             Ok(())
@@ -257,6 +261,7 @@ impl Scenario for Operation {
             !name.starts_with("before-rollback") && !name.starts_with(schedules::NAME)
         });
         text += &schedules::observe(ops).await;
+        text += &vm_backups::observe(ops);
         if self.has_backup {
             text += &backups::observe(ops).await;
         }
@@ -285,6 +290,14 @@ impl Scenario for Operation {
 
     async fn stop(&self, ops: SanOps) {
         ops.san().shutdown().await.unwrap();
+    }
+
+    fn interpret(&self, outcome: Result<()>) -> Result<()> {
+        match outcome {
+            Ok(()) if self.loses_data => panic!("the task hides a loss of data"),
+            Err(problem) if self.loses_data && problem.what.contains("only a part") => Ok(()),
+            outcome => outcome,
+        }
     }
 
     fn is_unfinished(&self, state: &str) -> bool {

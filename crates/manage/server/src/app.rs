@@ -77,6 +77,7 @@ impl App {
     pub async fn follow_operations(self) {
         san_ops::resume_tasks(&self);
         vm_ops::resume_tasks(&self.vms);
+        crate::handlers::cluster::workflows::resume(&self);
         self.tasks().fail_interrupted();
         tokio::join!(
             san_ops::follow(self.san.clone()),

@@ -1,6 +1,8 @@
 //! Runs each operation that creates, deletes or replaces data under the step driver.
 
 mod node;
+mod retention;
+mod running;
 mod san;
 
 use std::fmt::Write;
@@ -53,6 +55,8 @@ struct Operation {
     unfinished: Option<&'static str>,
     /// A further request that prepares the site, while its disks have the older data.
     setup: Option<fn(VmOps) -> Started>,
+    /// A last change of the prepared site.
+    adjust: fn(&Site),
 }
 
 impl Operation {
@@ -61,14 +65,12 @@ impl Operation {
             start,
             unfinished: None,
             setup: None,
+            adjust: |_| {},
         }
     }
 
     fn check(&self) {
-        println!(
-            "{} runs",
-            drive(self).unwrap_or_else(|error| panic!("{error}"))
-        );
+        step_driver::check(self);
     }
 }
 
@@ -191,6 +193,7 @@ impl Scenario for Operation {
             run(setup(ops.clone())).await;
         }
         write("new");
+        (self.adjust)(&site);
         site
     }
 
@@ -203,6 +206,7 @@ impl Scenario for Operation {
         );
         let node = Node::new(Model(Arc::clone(site), steps));
         let ops = VmOps::new(tasks.clone(), events, move || Ok(node.clone()));
+        tokio::spawn(running::own_vms(Arc::clone(site), ops.node().unwrap()));
         crate::resume_tasks(&ops);
         tasks.fail_interrupted();
         ((ops, Arc::clone(site)), tasks)
@@ -214,6 +218,7 @@ impl Scenario for Operation {
 
     async fn observe(&self, (ops, site): &Self::Service) -> String {
         let node = ops.node().unwrap();
+        running::settle(site, &node).await;
         cleanup::discard_abandoned(&node).await;
         assert_eq!(
             cleanup::delete_discarded(&node, Epoch::default()).await,
@@ -222,8 +227,9 @@ impl Scenario for Operation {
         scheduler::release_abandoned(ops, &node).await.unwrap();
         let schedule = schedules::view(&node, "daily").ok();
         let recorded = schedule.and_then(|it| it.last_success);
+        let due = retention::observe(&node, site);
         let (state, san) = (site.state.lock().clone(), site.san.lock());
-        let mut text = format!("{} intents;", state.intents.len());
+        let mut text = format!("{} intents;{due}", state.intents.len());
         let mut orphans = san.volumes.clone();
         for (name, standing) in &state.roles {
             let disks = standing
@@ -343,7 +349,7 @@ fn run_a_schedule_that_expires_a_snapshot() {
     Operation {
         setup: Some(first_run),
         unfinished: Some("of a run that is still due"),
-        start: |ops| backups::run_schedule(ops, by(), "daily".into()),
+        ..Operation::of(|ops| backups::run_schedule(ops, by(), "daily".into()))
     }
     .check();
 }

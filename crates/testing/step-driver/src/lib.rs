@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use tasks::Tasks;
 use tokio::sync::Notify;
 
-/// Longer than any operation of a test, also in simulated time.
+/// Longer than any operation of a test. In simulated time, operations also run into their own, longer limits.
 const BOUND: Duration = Duration::from_secs(600);
+const SIMULATED_BOUND: Duration = Duration::from_secs(3600);
 
 /// What happens to a step.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -33,6 +34,13 @@ pub enum Fault {
     Interrupt,
     /// The service stops after it, before its caller sees the result.
     InterruptAfter,
+}
+
+impl Fault {
+    /// A step named `report ...` only marks the time after another step, and cannot fail.
+    fn applies_to(self, step: &str) -> bool {
+        !step.starts_with("report ") || !matches!(self, Self::Fail | Self::Outage)
+    }
 }
 
 /// The steps of one run. Cheap to clone.
@@ -107,13 +115,27 @@ pub trait Scenario {
     fn stop(&self, service: Self::Service) -> impl Future<Output = ()>;
     /// Whether `state` is a declared state in between, from which a repetition continues.
     fn is_unfinished(&self, state: &str) -> bool;
+    /// Interprets the outcome of a task.
+    ///
+    /// # Errors
+    /// The task does not claim to be complete.
+    fn interpret(&self, outcome: Result<(), Problem>) -> Result<(), Problem> {
+        outcome
+    }
 }
 
-/// Runs the scenario with each fault at each step, and returns the number of runs.
+/// Drives a scenario, and panics at its first wrong result.
+pub fn check(scenario: &impl Scenario) {
+    if let Err(error) = drive(scenario) {
+        panic!("{error}");
+    }
+}
+
+/// Runs the scenario with each fault at each step.
 ///
 /// # Errors
 /// The first run that left a partial result, or that reported a wrong outcome.
-pub fn drive<S: Scenario>(scenario: &S) -> Result<usize, String> {
+pub fn drive<S: Scenario>(scenario: &S) -> Result<(), String> {
     let clean = run(scenario, None, &|_| true);
     if clean.outcome.is_err() || clean.state == clean.before || clean.steps.is_empty() {
         return Err(format!(
@@ -122,7 +144,7 @@ pub fn drive<S: Scenario>(scenario: &S) -> Result<usize, String> {
     }
     let is_complete = |state: &str| state == clean.state;
     for (index, step) in clean.steps.iter().enumerate() {
-        for &fault in S::FAULTS {
+        for &fault in S::FAULTS.iter().filter(|fault| fault.applies_to(step)) {
             let run = run(scenario, Some((index, fault)), &is_complete);
             let is_interruption = matches!(fault, Fault::Interrupt | Fault::InterruptAfter);
             let why = match (&run.outcome, is_complete(&run.state)) {
@@ -143,7 +165,7 @@ pub fn drive<S: Scenario>(scenario: &S) -> Result<usize, String> {
             ));
         }
     }
-    Ok(1 + clean.steps.len() * S::FAULTS.len())
+    Ok(())
 }
 
 #[derive(Debug)]
@@ -197,7 +219,9 @@ fn run<S: Scenario>(
             life = runtime();
             (service, tasks) = life.block_on(scenario.boot(&site, steps));
             match tasks.list().get(known) {
-                Some(task) => life.block_on(outcome(&tasks, task)).map_err(Some),
+                Some(task) => scenario
+                    .interpret(life.block_on(outcome(&tasks, task)))
+                    .map_err(Some),
                 None => Err(None),
             }
         }
@@ -227,7 +251,12 @@ async fn perform<S: Scenario>(
     tasks: &Tasks,
 ) -> Result<(), Problem> {
     match scenario.start(service).await? {
-        Some(task) => outcome(tasks, &task).await,
+        Some(task) => {
+            if S::SIMULATES_TIME {
+                tasks.join(task.id, SIMULATED_BOUND).await?;
+            }
+            scenario.interpret(outcome(tasks, &task).await)
+        }
         None => Ok(()),
     }
 }

@@ -13,6 +13,7 @@ use tasks::NewTask;
 
 use super::foresee;
 use super::registration::register;
+use crate::goal::Goal;
 use crate::snapshots;
 
 /// Creates a writable or read-only device from a snapshot.
@@ -45,6 +46,11 @@ pub async fn add(admin: Admin, names: Names, by: By, new: NewClone) -> Result<De
         ..by.task(TaskKind::Clone, objects, what.clone())
     };
     let task = admin.clone().tasks().spawn(task, |running| async move {
+        let mut planned = super::find(&mut admin.current()?.document.clone(), &source)?.clone();
+        if let Backing::Rbd { image, .. } = &mut planned.backing {
+            image.clone_from(&new.name);
+            running.set_goal(&Goal::Copying(planned.backing)).await;
+        }
         let progress = snapshots::progress(&running);
         let new = snapshot::NewClone {
             observer: crate::goal::new_image(&running, &new.name),
@@ -63,7 +69,7 @@ pub async fn add(admin: Admin, names: Names, by: By, new: NewClone) -> Result<De
             .map(SecretString::from);
         // The precondition was checked before the copy, which can take hours.
         let by = by.unconditional();
-        register(&admin, by, what, (device, file, key), None, Some(&running)).await
+        register(&admin, by, what, (device, file, key), None, &running).await
     })?;
     Ok(DeviceTask { task, warning })
 }

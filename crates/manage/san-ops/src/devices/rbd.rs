@@ -100,6 +100,7 @@ impl ImageName {
                 Err(ceph::Error::NoImage { .. } | ceph::Error::NoPool { .. }) => Ok(()),
                 removed => removed.map_err(errors::ceph),
             };
+            admin.step("delete the image").await?;
             admin.call_ceph(limits::RBD_DELETE_TIME_MAX, remove).await
         });
         let Self { pool, image, .. } = self;
@@ -163,7 +164,7 @@ pub(super) async fn remove_with_image(
 }
 
 /// Waits until a gateway serves a new device.
-pub(super) async fn wait_until_ready(admin: &Admin, name: &str) -> Result<()> {
+pub(crate) async fn wait_until_ready(admin: &Admin, name: &str) -> Result<()> {
     let ready = || async {
         let live = admin.san().device(name);
         let Some(DeviceState::NotReady { reason }) = live.map(|live| live.state) else {

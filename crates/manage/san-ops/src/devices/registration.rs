@@ -39,8 +39,7 @@ pub(super) fn add_to(
     insert(document, device).map(|()| secrets)
 }
 
-/// Adds a device, given with its new image file and its key. An RBD image must be new. With `running`, the device is
-/// the goal of that task.
+/// Adds a device, given with its new image file and its key. An RBD image must be new. The device is the task's goal.
 #[boxed::future]
 pub(super) async fn register(
     admin: &Admin,
@@ -48,19 +47,19 @@ pub(super) async fn register(
     what: String,
     new: (Device, Option<FileId>, Option<SecretString>),
     lun: Option<Exposure>,
-    running: Option<&Running>,
+    running: &Running,
 ) -> Result<()> {
     let (mut device, file, key) = new;
     // A new file is the goal already.
-    if let Some(running) = running.filter(|_| file.is_none()) {
+    if file.is_none() {
         set_goal(running, &device).await;
     }
     let name = device.name.clone();
     let image = device.backing.path().map(ToOwned::to_owned).zip(file);
     let mut rbd = None;
     if let Some(mut image) = ImageName::of(&device) {
-        let remains =
-            |problem: Problem| problem.detail("the new RBD image remains; delete it with `rbd rm`");
+        let left = crate::goal::rbd_note(&device.backing).unwrap_or_default();
+        let remains = |problem: Problem| problem.detail(left.clone());
         let client = admin.ceph_client().await.map_err(remains)?;
         image
             .identify(admin, &client, &mut device)

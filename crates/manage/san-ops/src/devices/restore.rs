@@ -3,7 +3,7 @@
 use api::backup::RestoreBackup;
 use api::task::{ObjectType, TaskKind};
 use api::view::Task;
-use api::{Code, Problem, Result};
+use api::{Code, Problem, Result, problem};
 use backup_jobs::Job;
 use changes::{Admin, By, Changed, errors};
 use iscsi_target::Service;
@@ -16,6 +16,7 @@ use super::deletion::remove_unused;
 use super::rbd::{ImageName, wait_until_ready};
 use super::registration::{key_name, register, set_goal};
 use super::{foresee, insert};
+use crate::goal::Goal;
 use crate::{SanOps, backups, ceph_access, goal, snapshots};
 
 /// Restores a backup as a new device, or into an existing device.
@@ -50,52 +51,47 @@ async fn run(
 ) -> Result<()> {
     // The precondition was checked before the copy, which can take hours.
     let by = by.unconditional();
-    // A salvage may lose data, so its device alone does not show success.
-    let running = Some(&running).filter(|_| !request.salvage);
     let restore = job.plan_restore(request).await?;
     let (device, id) = (restore.device.clone(), restore.backup.short_id());
     let (name, key) = (&restore.device.name, restore.key.clone());
     let copy = |observer| job.restore(&restore, observer);
+    let copying = Goal::Copying(device.backing.clone());
+    running.set_goal(&copying).await;
     if let Some(old) = restore.replaces.clone() {
         let what = format!("restore device {name} from backup {id}");
-        Box::pin(replace(
-            &admin,
-            (by, what),
-            [old, device],
-            key,
-            running,
-            copy,
-        ))
-        .await?;
+        let replaced = replace(&admin, (by, what), [old, device], key, &running, copy);
+        Box::pin(replaced).await?;
         return job.report_restore(restore);
     }
     let device = admin.look(move |admin| foresee(admin, &device, None).map(|()| device));
-    let (device, observer) = (device.await?, running.map(|it| goal::new_image(it, name)));
-    let file = copy(observer.unwrap_or_default()).await?;
+    let (device, file) = (device.await?, copy(goal::new_image(&running, name)).await?);
     let what = format!("create device {name} from backup {id}");
-    register(&admin, by, what, (device, file, key), None, running).await?;
+    register(&admin, by, what, (device, file, key), None, &running).await?;
     job.report_restore(restore)
 }
 
 /// Gives a device the new image that `copy` writes.
-pub(crate) async fn replace<F: Future<Output = Result<Option<FileId>>>>(
+async fn replace<F: Future<Output = Result<Option<FileId>>>>(
     admin: &Admin,
     (by, what): (By, String),
     [old, mut new]: [Device; 2],
     key: Option<SecretString>,
-    running: Option<&Running>,
+    running: &Running,
     copy: impl FnOnce(ImageObserver) -> F,
 ) -> Result<()> {
     let (mut keys, name, is_rbd) = (Vec::new(), new.name.clone(), new.backing.is_rbd());
     check(admin, &old, &new, &keys).await?;
-    // An image at the path of a lost one is the device's data at once, so an interruption must not delete it.
-    let is_new_path = new.backing.path() != old.backing.path();
-    let observer = running
-        .filter(|_| is_new_path)
-        .map(|it| goal::new_image(it, &name));
-    let file = copy(observer.unwrap_or_default()).await?;
+    if !is_rbd && new.backing.path() == old.backing.path() {
+        // The device would refuse the new file as another disk, or serve it before the restore has ended.
+        let problem = problem!(
+            Refused,
+            "the new image needs another file name than the old one"
+        );
+        return Err(problem.next("omit --path, or give a new file name"));
+    }
+    let file = copy(goal::new_image(running, &name)).await?;
     let image = file.zip(new.backing.path().map(ToOwned::to_owned));
-    if let Some(running) = running.filter(|_| !is_new_path && new.backing != old.backing) {
+    if is_rbd {
         set_goal(running, &new).await;
     }
     let device = name.clone();

@@ -325,12 +325,17 @@ impl Backups for Access {
         let what = format!("delete old backups of VM schedule {schedule}");
         let objects = [ObjectType::VmSchedule.named(&schedule)];
         let task = self.task(TaskKind::Prune, objects, &what);
-        self.start_job(repository, task, move |own, job, _| async move {
+        let name = repository.clone();
+        self.start_job(repository, task, move |own, job, running| async move {
             let is_own = |backup: &BackupInfo| {
                 own.own_labels(backup).is_some_and(|vm| {
                     vm.schedule.as_ref() == Some(&schedule) && uuids.contains(&vm.uuid)
                 })
             };
+            let all = Vec::from_iter(job.list().await?.into_iter().filter(is_own));
+            let expired = backup_jobs::catalog::expired(&all, &keep).into_iter();
+            let goal = Goal::NoBackups(name, expired.map(|it| it.id).collect());
+            running.set_goal(&goal).await;
             job.expire(&keep, &is_own).await
         })
     }

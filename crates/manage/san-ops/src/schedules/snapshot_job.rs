@@ -8,7 +8,7 @@ use events::Draft;
 use iscsi_target::snapshot::NewSnapshot;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use san_config::snapshot::{FREE_PERCENT_MIN, SnapshotInfo, SnapshotLabels, SnapshotState};
+use san_config::snapshot::{SnapshotInfo, SnapshotLabels, SnapshotState};
 use tasks::Running;
 
 use crate::snapshots::{self, Creation};
@@ -131,17 +131,17 @@ pub(super) async fn expired(
     own
 }
 
-/// Deletes the oldest snapshot of each schedule that is low on space and allows it.
+/// Deletes the oldest snapshot of each schedule that has less than `percent` of its space free, and allows it.
 ///
 /// One for each call: file systems report freed space with a delay, so a loop would delete too many.
-pub(super) async fn free_space(admin: &SanOps) {
+pub(crate) async fn free_space(admin: &SanOps, percent: u64) {
     let (Some(current), Some(service)) = (admin.store().current(), admin.san().running()) else {
         return;
     };
     let is_low = |device: &str| {
         service
             .snapshot_space(device)
-            .is_some_and(|space| space.is_below(FREE_PERCENT_MIN))
+            .is_some_and(|space| space.is_below(percent))
     };
     for schedule in &current.document.schedules {
         if !schedule.delete_when_full
@@ -164,7 +164,7 @@ pub(super) async fn free_space(admin: &SanOps) {
             continue;
         };
         group.retain(|snapshot| snapshot.name == oldest.name);
-        let why = format!("less than {FREE_PERCENT_MIN} % of the file system is free");
+        let why = format!("less than {percent} % of the file system is free");
         let what = format!(
             "Schedule {} deletes snapshot {} early",
             schedule.name, oldest.name

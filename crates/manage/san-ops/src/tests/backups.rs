@@ -1,11 +1,11 @@
 //! The operations on a backup repository. Each run of the real worker is a step.
 
 use std::os::unix::fs::{FileExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use changes::testing::by;
 use serde_json::json;
-use step_driver::outcome;
+use step_driver::{Scenario, Steps, outcome};
 
 use super::{Operation, Started, body};
 use crate::SanOps;
@@ -47,29 +47,48 @@ fn copy_empty_repository(to: &Path) {
     }
 }
 
-/// Backs up `spare`, and then changes it.
-pub(super) async fn prepare(ops: &SanOps, site: &Path) {
+pub(super) async fn add_repository(ops: &SanOps, site: &Path) {
     link_worker();
     let directory = site.join("repository");
     copy_empty_repository(&directory);
     std::fs::set_permissions(site, PermissionsExt::from_mode(0o755)).unwrap();
     let new = json!({"settings": {"name": "nas", "location": directory}, "password": "only for this test"});
     backups::add(ops.clone(), by(), body(new)).await.unwrap();
-    let image = ops.data_dir().images().unwrap().join("spare.img");
-    let file = std::fs::File::options().write(true).open(image).unwrap();
+}
+
+fn spare(ops: &SanOps) -> PathBuf {
+    ops.data_dir().images().unwrap().join("spare.img")
+}
+
+/// Backs up `spare`, and then changes it.
+pub(super) async fn prepare(ops: &SanOps, site: &Path) {
+    add_repository(ops, site).await;
+    let file = std::fs::File::options()
+        .write(true)
+        .open(spare(ops))
+        .unwrap();
+    // This makes the image's data the largest part of the repository.
+    let mut noise = vec![0; 16 << 10];
+    aws_lc_rs::rand::fill(&mut noise).unwrap();
+    file.write_all_at(&noise, 0).unwrap();
     file.write_all_at(b"old", 0).unwrap();
     let task = back_up(ops.clone(), "spare").await.unwrap().unwrap();
     outcome(ops.tasks(), &task).await.unwrap();
     file.write_all_at(b"new", 0).unwrap();
 }
 
+fn packs(ops: &SanOps) -> impl Iterator<Item = PathBuf> {
+    let list = |path| {
+        std::fs::read_dir(path)
+            .unwrap()
+            .map(|it| it.unwrap().path())
+    };
+    list(ops.data_dir().path().with_file_name("repository/data")).flat_map(list)
+}
+
 /// Loses the data of the backup, lets a verification find that, and backs up again.
 async fn damage(ops: SanOps) -> api::Result<Option<api::task::Task>> {
-    let directories =
-        std::fs::read_dir(ops.data_dir().path().with_file_name("repository/data")).unwrap();
-    for file in directories.flat_map(|it| std::fs::read_dir(it.unwrap().path()).unwrap()) {
-        std::fs::remove_file(file.unwrap().path()).unwrap();
-    }
+    packs(&ops).for_each(|file| std::fs::remove_file(file).unwrap());
     let verify = backups::verify(ops.clone(), nas(), by(), body(json!({}))).await;
     outcome(ops.tasks(), &verify.unwrap()).await.unwrap_err();
     back_up(ops, "spare").await
@@ -77,6 +96,13 @@ async fn damage(ops: SanOps) -> api::Result<Option<api::task::Task>> {
 
 pub(super) async fn observe(ops: &SanOps) -> String {
     let all = backups::list(ops.clone(), nas()).await.unwrap();
+    let has_zeros = super::images(&ops.data_dir().images().unwrap())
+        .iter()
+        .any(|(name, data)| name.starts_with("spare") && data == "000");
+    assert!(
+        !has_zeros || all[0].held,
+        "a salvaged image can displace its backup"
+    );
     let devices = Vec::from_iter(
         all.into_iter()
             .map(|it| it.vm.map_or(it.device, |vm| vm.name)),
@@ -95,7 +121,7 @@ fn check(start: fn(SanOps) -> Started) {
     .check();
 }
 
-fn back_up(ops: SanOps, device: &str) -> Started {
+pub(super) fn back_up(ops: SanOps, device: &str) -> Started {
     let new = body(json!({"devices": [device]}));
     Box::pin(async { backups::run(ops, nas(), by(), new).await.map(Some) })
 }
@@ -133,6 +159,54 @@ fn restore_into_an_existing_device() {
         let how = body(json!({"backup": "spare", "in_place": true}));
         Box::pin(async { restore::add(ops, nas(), by(), how).await.map(Some) })
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_path_of_a_lost_image_is_refused_before_the_copy() {
+    let operation = Operation {
+        has_backup: true,
+        ..Operation::of(super::create_device)
+    };
+    let site = operation.prepare().await;
+    for file in ["spare.img", "spare.img.sanctum"] {
+        std::fs::remove_file(site.path().join("data/images").join(file)).unwrap();
+    }
+    let (ops, tasks) = operation.boot(&site, Steps::default()).await;
+    let how = body(json!({"backup": "spare", "in_place": true, "path": spare(&ops)}));
+    let task = restore::add(ops.clone(), nas(), by(), how).await.unwrap();
+    let refused = outcome(&tasks, &task).await.unwrap_err();
+    assert!(refused.what.contains("another file name"), "{refused:?}");
+    assert!(!spare(&ops).exists());
+    operation.stop(ops).await;
+}
+
+#[test]
+fn salvage_a_damaged_backup() {
+    let setup = |ops: SanOps| -> Started {
+        let largest = packs(&ops)
+            .max_by_key(|it| it.metadata().unwrap().len())
+            .unwrap();
+        let mut data = std::fs::read(&largest).unwrap();
+        data[8 << 10] ^= 1;
+        std::fs::set_permissions(&largest, PermissionsExt::from_mode(0o644)).unwrap();
+        std::fs::write(largest, data).unwrap();
+        Box::pin(async move {
+            let verify = backups::verify(ops.clone(), nas(), by(), body(json!({}))).await?;
+            outcome(ops.tasks(), &verify).await.unwrap_err();
+            Ok(None)
+        })
+    };
+    let salvage = |ops| -> Started {
+        let how = body(json!({"backup": "spare", "in_place": true, "salvage": true}));
+        Box::pin(async { restore::add(ops, nas(), by(), how).await.map(Some) })
+    };
+    Operation {
+        has_backup: true,
+        loses_data: true,
+        setup: Some(setup),
+        ..Operation::of(salvage)
+    }
+    .check();
 }
 
 #[test]

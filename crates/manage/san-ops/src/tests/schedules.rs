@@ -70,3 +70,31 @@ fn expire_a_backup() {
     }
     .check();
 }
+
+#[test]
+fn delete_a_snapshot_for_space() {
+    let two_runs = |ops: SanOps| -> Started {
+        let new = json!({"name": NAME, "job": "snapshot", "devices": ["disk"], "every": "day", "keep": {"last": 2}, "delete_when_full": true});
+        Box::pin(async move {
+            schedules::add(Admin::clone(&ops), by(), body(new)).await?;
+            super::finish(&ops, run(ops.clone())).await;
+            run(ops).await
+        })
+    };
+    let free = |ops: SanOps| -> Started {
+        Box::pin(async move {
+            let before = ops.snapshots().len();
+            // The space never suffices, and the newest snapshot must still remain.
+            for _ in 0..3 {
+                crate::schedules::snapshot_job::free_space(&ops, 101).await;
+            }
+            let freed = (ops.snapshots().len() < before).then_some(None);
+            freed.ok_or_else(|| api::problem!(NoSpace, "nothing was deleted"))
+        })
+    };
+    Operation {
+        setup: Some(two_runs),
+        ..Operation::of(free)
+    }
+    .check();
+}

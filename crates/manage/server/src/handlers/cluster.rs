@@ -3,7 +3,7 @@
 mod dns;
 mod vm_console;
 mod vms;
-pub(super) mod workflows;
+pub(crate) mod workflows;
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,5 +1,8 @@
 //! `/disks`: the disks of this host.
 
+#[cfg(test)]
+mod tests;
+
 use api::initiator::{AttachmentView, Disk, DiskQuery, Initialize, Known, Rescanned, Wipe};
 use api::task::{ObjectType, TaskKind};
 use api::view::Task;

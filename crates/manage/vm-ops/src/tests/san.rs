@@ -35,6 +35,8 @@ pub(super) struct Stored {
     pub(super) volumes: BTreeMap<String, Volume>,
     /// Each disk of each backup, with its data and the VM's definition.
     pub(super) backups: Vec<(BackupInfo, String, String)>,
+    /// The number of snapshots of a volume that fills the pool.
+    pub(super) snapshots_max: Option<usize>,
     deleted: BTreeSet<String>,
     tasks: Vec<Task>,
     ticks: i64,
@@ -91,6 +93,9 @@ impl Stored {
 
     fn check_unused(&mut self, ids: &[&str], name: &str) -> Result<()> {
         for id in ids {
+            if Some(self.volume(id)?.snapshots.len()) == self.snapshots_max {
+                return Err(problem!(NoSpace, "the pool is full"));
+            }
             if self
                 .volume(id)?
                 .snapshots
@@ -382,8 +387,21 @@ impl Backups for Pool<'_> {
         Ok(stored.task(None, BackupTaskReport::default()))
     }
 
-    async fn expire(&self, _: String, _: String, _: Vec<String>, _: Retention) -> Result<Task> {
-        Err(problem!(Internal, "the model does not expire backups"))
+    async fn expire(
+        &self,
+        _: String,
+        name: String,
+        _: Vec<String>,
+        keep: Retention,
+    ) -> Result<Task> {
+        assert_eq!(keep.last, 1, "the model has no other policy");
+        let mut stored = self.0.lock();
+        let newest = stored.backups.last().unwrap().0.created;
+        let is_own = |it: &BackupInfo| it.vm.as_ref().unwrap().schedule.as_ref() == Some(&name);
+        stored
+            .backups
+            .retain(|(it, ..)| it.created == newest || !is_own(it));
+        Ok(stored.task(None, BackupTaskReport::default()))
     }
 
     async fn follow(&self, task: TaskRef, _: bool) -> Result<Task> {

@@ -1,5 +1,8 @@
 //! Operations that span several hosts. Each runs a workflow of `cluster_ops` and answers with its report.
 
+#[cfg(test)]
+mod tests;
+
 use api::cluster::{Admit, ForceQuorum, NewCluster, NewDisk, ProcessReport, Removal};
 use api::creation::CreationShown;
 use api::task::{ObjectType, TaskKind};
@@ -7,6 +10,7 @@ use api::{Code, Problem, Result, Secret, problem};
 use attach::Proven;
 use attach::wanted::Secrets;
 use changes::By;
+use cluster_ops::outcome::Goal;
 use cluster_ops::{Progress, StepError, disks, lifecycle, nodes, witness};
 use host_ops::creation::step_view;
 use node::node::{Node, initiator_prefix};
@@ -37,36 +41,53 @@ pub(crate) fn change(app: &App, by: &By, what: &str) -> NewTask {
     by.task(TaskKind::Change, objects, what.to_owned())
 }
 
-/// Runs a workflow as a task, and records who ran it. `work` returns the subject and the sentence of that event.
-pub(crate) async fn run<F>(
-    app: &App,
-    by: &By,
-    task: NewTask,
-    work: impl FnOnce(Progress) -> F + Send,
-) -> Result<ProcessReport>
-where
-    F: Future<Output = Result<(Progress, String, String), cluster_ops::Error>> + Send,
-{
-    let progress = Progress::new(|step| tracing::debug!(?step, "cluster workflow"));
-    run_with(app, by, task, progress, work).await
+/// A workflow's progress, and the subject and the sentence of its audit event.
+type Ended = Result<(Progress, String, String), cluster_ops::Error>;
+
+/// Ends the workflows that a stop of the service interrupted.
+pub(crate) fn resume(app: &App) {
+    app.tasks().resume(|goal: Goal, _| {
+        let checked = goal.check(app.cluster().clone());
+        Box::pin(async { checked.await.map_err(cluster_problem) })
+    });
 }
 
-async fn run_with<F>(
+/// Runs a workflow as a task, and records who ran it.
+pub(crate) async fn run<F: Future<Output = Ended> + Send>(
     app: &App,
     by: &By,
     task: NewTask,
-    progress: Progress,
     work: impl FnOnce(Progress) -> F + Send,
-) -> Result<ProcessReport>
-where
-    F: Future<Output = Result<(Progress, String, String), cluster_ops::Error>> + Send,
-{
+) -> Result<ProcessReport> {
+    let progress = Progress::new(|step| tracing::debug!(?step, "cluster workflow"));
+    run_with(app, by, task, progress, Box::new(|it| Box::pin(work(it)))).await
+}
+
+async fn run_with<'a>(
+    app: &App,
+    by: &By,
+    task: NewTask,
+    mut progress: Progress,
+    work: Box<dyn FnOnce(Progress) -> boxed::BoxFuture<'a, Ended> + Send + 'a>,
+) -> Result<ProcessReport> {
     let mut report = None;
     let slot = &mut report;
     let result = app.tasks().run(task, |running| async move {
-        let reporting = running.clone();
-        let progress = progress.on_start(move |what| _ = reporting.step(what));
-        let (progress, subject, done) = Box::pin(work(progress)).await.map_err(cluster_problem)?;
+        let shared = (app.clone(), running.clone(), Goal::new(app.cluster()));
+        running.set_goal(&shared.2).await;
+        progress.set_checkpoint(Box::new(move |what, last| {
+            let (app, running, mut goal) = shared.clone();
+            running.step(what);
+            goal.last = last;
+            Box::pin(async move {
+                if goal.last.is_some() {
+                    running.set_goal(&goal).await;
+                }
+                app.step("run the step").await.map_err(|it| it.what)
+            })
+        }));
+        let (progress, subject, done) = work(progress).await.map_err(cluster_problem)?;
+        app.step("report the result").await.ok();
         let steps = progress.report();
         let failed = steps.steps.iter().find(|step| step.failed);
         let done = done + failed.map_or("", |_| "; some steps failed");
@@ -97,11 +118,11 @@ async fn create(app: App, by: By, new: NewCluster) -> Result<ProcessReport> {
     let objects = [ObjectType::Cluster.named(name)];
     let task = by.task(TaskKind::Create, objects, format!("create cluster {name}"));
     let progress = app.creation.begin(name)?;
-    let report = run_with(&app, &by, task, progress, |mut progress| async move {
+    let work = |mut progress| async move {
         lifecycle::create(host, cluster, &mut progress).await?;
         Ok((progress, name.clone(), format!("created cluster {name}")))
-    });
-    let report = report
+    };
+    let report = run_with(&app, &by, task, progress, Box::new(|it| Box::pin(work(it))))
         .await
         .inspect_err(|problem| app.creation.fail(problem))?;
     app.creation.finish(host, &report).await;
