@@ -480,6 +480,31 @@ fn back_up_restore_and_delete_a_backup() {
     .check();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_restore_refuses_a_pool_that_lacks_the_newest_backup() {
+    let two_backups = Operation {
+        setup: Some(|ops| backups::back_up(ops, by(), "mail".into(), body(json!({})))),
+        adjust: |site| site.san.lock().backups_of_other = 2,
+        ..Operation::of(|_| unreachable!())
+    };
+    let ((ops, _), tasks) = two_backups
+        .boot(&two_backups.prepare().await, Steps::default())
+        .await;
+    let restore = async |backup: &str, pool: &str| {
+        let how = body(json!({"backup": backup, "pool": pool}));
+        outcome(&tasks, &backups::restore_vm(ops.clone(), by(), how).await?).await
+    };
+    let all = backups::list_backups(ops.clone(), body(json!({})))
+        .await
+        .unwrap();
+    for newest in ["mail", &all[1].id] {
+        let refused = restore(newest, "other").await.unwrap_err();
+        assert!(refused.next_step.contains("--pool main"), "{refused:?}");
+    }
+    restore(&all[0].id, "other").await.unwrap();
+    restore("mail", "main").await.unwrap();
+}
+
 #[test]
 fn a_missing_undo_is_caught() {
     // Without an intent, nothing deletes the volume after a failure.

@@ -141,7 +141,7 @@ pub(super) fn not_granted(pool: Option<&str>, name: Option<&str>) -> Problem {
 }
 
 /// A backup with the pools that reach it.
-type Located = (VmBackup, Vec<PoolRepository>);
+pub(super) type Located = (VmBackup, Vec<PoolRepository>);
 
 /// The backups, oldest first.
 pub(crate) async fn list(node: &Node, repositories: &[PoolRepository]) -> Result<Vec<Located>> {

@@ -103,6 +103,11 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
         return Err(catalog::not_granted(pool, None));
     }
     let all = catalog::list(node, &repositories).await?;
+    if let Some(pool) = pool
+        && !all.iter().any(|it| catalog::has_id(&it.0, &request.backup))
+    {
+        skipped = check_other_pools(node, pool, request, &all).await?;
+    }
     let (backup, places) = catalog::find(all, &request.backup).map_err(|problem| {
         let details = skipped.iter().map(|it| format!("not searched: {it}"));
         details.fold(problem, Problem::detail)
@@ -122,6 +127,38 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
         backup.repository
     )
     .next("choose the pool for the disks with --pool"))
+}
+
+/// Refuses if `pool`, which reads the backups `own`, lacks the requested one. Returns what could not be searched.
+async fn check_other_pools(
+    node: &Node,
+    pool: &str,
+    request: &RestoreVm,
+    own: &[catalog::Located],
+) -> Result<Vec<String>> {
+    let (mut others, mut skipped) =
+        catalog::search(node, None, request.repository.as_deref()).await?;
+    others.retain(|it| it.pool != pool);
+    let mut all = catalog::list(node, &others)
+        .await
+        .unwrap_or_else(|problem| {
+            skipped.push(format!("the other pools ({})", problem.what));
+            Vec::new()
+        });
+    let is_wanted = |it: &VmBackup| it.vm == request.backup || catalog::has_id(it, &request.backup);
+    let newest = own
+        .iter()
+        .rfind(|it| is_wanted(&it.0))
+        .map(|it| it.0.created);
+    all.retain(|(it, _)| is_wanted(it) && Some(it.created) > newest);
+    let Some((backup, places)) = all.pop() else {
+        return Ok(skipped);
+    };
+    let (id, vm, other) = (backup.short_id(), &backup.vm, &places[0].pool);
+    let next = format!(
+        "restore it with `--pool {other}` and then use `sanctum vm disk move`, or give the ID of another backup"
+    );
+    Err(problem!(Refused, "pool {pool} cannot read backup {id} of VM {vm}").next(next))
 }
 
 /// The size and content of each new disk, by resource name.

@@ -37,6 +37,8 @@ pub(super) struct Stored {
     pub(super) backups: Vec<(BackupInfo, String, String)>,
     /// The number of snapshots of a volume that fills the pool.
     pub(super) snapshots_max: Option<usize>,
+    /// How many of the oldest disk backups the pool `other` can read. Without any, it has no repository.
+    pub(super) backups_of_other: usize,
     deleted: BTreeSet<String>,
     tasks: Vec<Task>,
     ticks: i64,
@@ -47,7 +49,7 @@ impl Stored {
     pub(super) fn now(&mut self) -> Timestamp {
         self.ticks += 1;
         Timestamp::UNIX_EPOCH
-            + SignedDuration::from_hours(500_000)
+            + SignedDuration::from_hours(400_000)
             + SignedDuration::from_secs(self.ticks)
     }
 
@@ -302,7 +304,8 @@ impl Backups for Pool<'_> {
     }
 
     async fn repositories(&self) -> Result<Vec<String>> {
-        Ok(Vec::from_iter((self.1 == "main").then(|| "nas".into())))
+        let has_one = self.1 == "main" || self.0.lock().backups_of_other > 0;
+        Ok(Vec::from_iter(has_one.then(|| "nas".into())))
     }
 
     async fn granted_repositories(&self) -> Result<Vec<(String, bool)>> {
@@ -312,9 +315,12 @@ impl Backups for Pool<'_> {
     }
 
     async fn backups(&self, _: String) -> Result<Vec<VmBackup>> {
-        Ok(backup_jobs::sets::complete(&Vec::from_iter(
-            self.0.lock().backups.iter().map(|it| it.0.clone()),
-        )))
+        let stored = self.0.lock();
+        let mut all = Vec::from_iter(stored.backups.iter().map(|it| it.0.clone()));
+        if self.1 == "other" {
+            all.truncate(stored.backups_of_other);
+        }
+        Ok(backup_jobs::sets::complete(&all))
     }
 
     async fn back_up(&self, order: Box<BackupOrder>) -> Result<Task> {
