@@ -139,7 +139,7 @@ impl From<ClientError> for Failure {
                 problem: Problem::new(Code::Internal, error.to_string())
                     .causes(&error)
                     .next(
-                        "the change may or may not have been applied; check `sanctum settings history` before you retry",
+                        "the change may or may not have been applied; check `sanctum task list` and `sanctum settings history` before you retry",
                     ),
                 exit: Exit::Failed,
             },

@@ -96,6 +96,9 @@ pub enum Error {
     Command(#[from] AskError),
 }
 
+const AFTER_INTERRUPTION: &str = "compare the task's steps with `sanctum cluster status`, then make the missing changes. \
+    To complete a host of a site, run `sanctum site prepare` on it, and `sanctum site add` with the new token";
+
 impl Error {
     /// The underlying reason, where the message does not include it.
     pub fn detail(&self) -> Option<&str> {
@@ -158,9 +161,7 @@ impl Error {
             Self::NotCreated(_) | Self::NotRestored(_) => {
                 "nothing was changed; fix the reported problem, then repeat the command"
             }
-            Self::Interrupted(_) => {
-                "compare the task's steps with `sanctum cluster status`, then make the missing changes"
-            }
+            Self::Interrupted(_) => AFTER_INTERRUPTION,
             Self::UnknownNode(_) => "list the nodes with `sanctum cluster node list`",
             Self::NodeDown(_) => {
                 "use `--force` to evict it anyway, and run `sanctum cluster forget` on the node when it is back"

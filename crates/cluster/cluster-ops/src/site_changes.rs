@@ -382,6 +382,9 @@ pub async fn add_pool(
     look(&node, |state| state.check_new_pool(&pool.name, &new))
         .map_err(node::member::AskError::from)?;
     create_pool(host, &node, Some(san), pool, progress).await;
+    if !progress.report().has_failure() {
+        progress.advise("to back up this pool's VMs, run or repeat `sanctum site add-repository`");
+    }
     Ok(())
 }
 

@@ -172,7 +172,7 @@ pub fn provision(error: &ProvisionError) -> Problem {
     let (code, next_step) = match error.fault() {
         Fault::Exists => (
             Code::AlreadyExists,
-            "choose another --path, or add --existing to use the file",
+            "choose another --path, or use the file with `sanctum device create image --existing`",
         ),
         Fault::Leftover => (
             Code::AlreadyExists,

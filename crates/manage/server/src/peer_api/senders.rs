@@ -73,5 +73,7 @@ pub(super) fn refuse(app: &App, host: Fingerprint, refusal: Refused) -> Problem 
     let draft = events::Draft::warning("token-refused", &host.to_string(), &refusal.to_string());
     app.events().record(draft);
     let problem = Problem::new(Code::Forbidden, refusal.to_string());
-    problem.next("tokens are created with `sanctum host token --for PURPOSE`")
+    problem.next(
+        "tokens are created with `sanctum site prepare` or `sanctum host token --for PURPOSE`",
+    )
 }
