@@ -72,13 +72,20 @@ impl App {
         })))
     }
 
+    pub(crate) fn resume_tasks(&self) {
+        san_ops::resume_tasks(self);
+        vm_ops::resume_tasks(&self.vms);
+        self.tasks().resume(|goal: cluster_ops::outcome::Goal, _| {
+            let checked = goal.check(self.cluster().clone());
+            Box::pin(async { checked.await.map_err(host_ops::cluster_problem) })
+        });
+        self.tasks().fail_interrupted();
+    }
+
     /// Ends the interrupted tasks, and runs the background work of the operations until the future is dropped.
     #[boxed::future]
     pub async fn follow_operations(self) {
-        san_ops::resume_tasks(&self);
-        vm_ops::resume_tasks(&self.vms);
-        crate::handlers::cluster::workflows::resume(&self);
-        self.tasks().fail_interrupted();
+        self.resume_tasks();
         tokio::join!(
             san_ops::follow(self.san.clone()),
             host_ops::site::follow(HostOps::clone(&self)),

@@ -3,7 +3,7 @@
 mod dns;
 mod vm_console;
 mod vms;
-pub(crate) mod workflows;
+pub(super) mod workflows;
 
 use std::net::{IpAddr, SocketAddr};
 

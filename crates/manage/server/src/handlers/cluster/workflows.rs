@@ -44,14 +44,6 @@ pub(crate) fn change(app: &App, by: &By, what: &str) -> NewTask {
 /// A workflow's progress, and the subject and the sentence of its audit event.
 type Ended = Result<(Progress, String, String), cluster_ops::Error>;
 
-/// Ends the workflows that a stop of the service interrupted.
-pub(crate) fn resume(app: &App) {
-    app.tasks().resume(|goal: Goal, _| {
-        let checked = goal.check(app.cluster().clone());
-        Box::pin(async { checked.await.map_err(cluster_problem) })
-    });
-}
-
 /// Runs a workflow as a task, and records who ran it.
 pub(crate) async fn run<F: Future<Output = Ended> + Send>(
     app: &App,

@@ -54,8 +54,7 @@ impl Scenario for Workflow {
         };
         let host = ClusterHost::open(options, tokio::runtime::Handle::current());
         let app = App::new(admin, host.await.unwrap(), std::sync::Arc::default());
-        resume(&app);
-        app.tasks().fail_interrupted();
+        app.resume_tasks();
         (app.clone(), app.tasks().clone())
     }
 
