@@ -21,6 +21,8 @@ const DIRECTORIES: [&str; 3] = [
 ];
 /// The keys that connect an interface to others.
 const UPPER: [&str; 3] = ["Bridge", "Bond", "VLAN"];
+/// Without it, the member that systemd-networkd happens to add first carries the traffic of an active-backup bond.
+const PRIMARY: &str = "PrimarySlave";
 const NO_ADDRESSES: &str =
     "[Link]\nRequiredForOnline=no\n[Network]\nLinkLocalAddressing=no\nIPv6AcceptRA=no\n";
 
@@ -78,7 +80,7 @@ impl Settings {
     fn take_over(&mut self, mut other: Self) {
         let is_of_link = |section: &str, key: &str, _: &str| {
             section == "Link" && ["MTUBytes", "MACAddress"].contains(&key)
-                || section == "Network" && UPPER.contains(&key)
+                || section == "Network" && (UPPER.contains(&key) || key == PRIMARY)
         };
         other.remove(&is_of_link);
         for (section, key, value) in self
@@ -285,6 +287,9 @@ impl Config for Units {
                 settings.add("Network", key, name);
             });
         }
+        if let (Kind::Bond { lacp: false }, Some(first)) = (kind, lower.first()) {
+            self.edit(first, |settings| settings.add("Network", PRIMARY, "yes"));
+        }
     }
 
     fn move_addresses(&mut self, from: &str, to: &str) {
@@ -296,6 +301,9 @@ impl Config for Units {
     }
 
     fn delete(&mut self, name: &str) {
+        for member in self.below(name, &["Bond"]) {
+            self.edit(&member, |it| it.remove(&|_, key, _| key == PRIMARY));
+        }
         for lower in self.below(name, &UPPER) {
             self.edit(&lower, |settings| {
                 settings.remove(&|_, key, value| UPPER.contains(&key) && value == name)
