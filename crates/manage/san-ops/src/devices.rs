@@ -3,7 +3,7 @@
 pub mod clone;
 pub(crate) mod deletion;
 pub(crate) mod exposure;
-pub(crate) mod rbd;
+mod rbd;
 mod registration;
 pub mod restore;
 

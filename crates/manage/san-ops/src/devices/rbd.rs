@@ -164,7 +164,7 @@ pub(super) async fn remove_with_image(
 }
 
 /// Waits until a gateway serves a new device.
-pub(crate) async fn wait_until_ready(admin: &Admin, name: &str) -> Result<()> {
+pub(super) async fn wait_until_ready(admin: &Admin, name: &str) -> Result<()> {
     let ready = || async {
         let live = admin.san().device(name);
         let Some(DeviceState::NotReady { reason }) = live.map(|live| live.state) else {

@@ -6,8 +6,9 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use api::Result;
 use api::task::Task;
+use api::view::DeviceState;
+use api::{Code, Result, problem};
 use changes::Admin;
 use changes::testing::by;
 use ring::Buffer;
@@ -18,9 +19,9 @@ use tasks::Tasks;
 use tempfile::TempDir;
 
 use super::{MIB, Operation, Started, backups, body, create_device, finish};
-use crate::devices::rbd::wait_until_ready;
+use crate::ceph_access::retry;
 use crate::requests::snapshots;
-use crate::{SanOps, devices};
+use crate::{SanOps, devices, limits};
 
 /// Runs a cluster until its standard input closes. Prints why it cannot, or else an empty line.
 const CLUSTER: &str = "
@@ -60,6 +61,20 @@ fn add(ops: &SanOps, stem: &str, backing: &Value) -> Started {
         json!({"name": name(ops, stem), "backing": backing}),
     );
     Box::pin(async { Ok(Some(devices::add(ops, by(), body(new)).await?.task)) })
+}
+
+/// Waits until a device is served, or closed by an unfinished restore.
+async fn is_served(ops: &SanOps, device: &str) -> bool {
+    let state = || async {
+        match ops.san().device(device).unwrap().state {
+            DeviceState::NotReady { reason } if reason.contains("out of service") => Ok(false),
+            DeviceState::NotReady { reason } => Err(problem!(Busy, "{reason}")),
+            _ => Ok(true),
+        }
+    };
+    retry(Code::Busy, limits::GATEWAY_READY_TIME_MAX, state)
+        .await
+        .unwrap()
 }
 
 impl OnCeph {
@@ -149,7 +164,7 @@ impl Scenario for OnCeph {
             unused.retain(|it| it != image);
             let opened = self.pool.open_image(image, true).unwrap();
             let data = opened.read(0, 512, Buffer::zeroed(512)).await.unwrap();
-            let is_served = wait_until_ready(ops, &device.name).await.is_ok();
+            let is_served = is_served(ops, &device.name).await;
             let stem = device.name.replace(&name(ops, ""), "");
             all.push(format!(
                 "{stem} {:?}, replaced: {}, served: {is_served}",
