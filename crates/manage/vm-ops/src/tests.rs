@@ -212,8 +212,15 @@ impl Scenario for Operation {
         ((ops, Arc::clone(site)), tasks)
     }
 
-    async fn start(&self, (ops, _): &Self::Service) -> Result<Option<Task>> {
-        (self.start)(ops.clone()).await.map(Some)
+    async fn start(&self, (ops, site): &Self::Service) -> Result<Option<Task>> {
+        let is_running = site.state.lock().roles.values().any(|it| it.at.is_some());
+        let task = (self.start)(ops.clone()).await?;
+        if is_running {
+            // During an outage, the task waits this long for the VM's owner.
+            let stall = ::node::limits::DEVICE_STALL_TIME;
+            ops.tasks.join(task.id, stall).await?;
+        }
+        Ok(Some(task))
     }
 
     async fn observe(&self, (ops, site): &Self::Service) -> String {

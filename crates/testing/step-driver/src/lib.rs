@@ -15,9 +15,8 @@ use parking_lot::Mutex;
 use tasks::Tasks;
 use tokio::sync::Notify;
 
-/// Longer than any operation of a test. In simulated time, operations also run into their own, longer limits.
+/// Longer than any operation of a test, also in simulated time.
 const BOUND: Duration = Duration::from_secs(600);
-const SIMULATED_BOUND: Duration = Duration::from_secs(3600);
 
 /// What happens to a step.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -251,12 +250,7 @@ async fn perform<S: Scenario>(
     tasks: &Tasks,
 ) -> Result<(), Problem> {
     match scenario.start(service).await? {
-        Some(task) => {
-            if S::SIMULATES_TIME {
-                tasks.join(task.id, SIMULATED_BOUND).await?;
-            }
-            scenario.interpret(outcome(tasks, &task).await)
-        }
+        Some(task) => scenario.interpret(outcome(tasks, &task).await),
         None => Ok(()),
     }
 }

@@ -36,7 +36,14 @@ fn expire_a_backup() {
     Operation {
         setup: Some(first_run),
         unfinished: Some(UNRECORDED),
-        ..Operation::of(|ops| backups::run_schedule(ops, by(), "nightly".into()))
+        ..Operation::of(|ops| {
+            Box::pin(async move {
+                let task = backups::run_schedule(ops.clone(), by(), "nightly".into()).await?;
+                // During an outage, the run retries for this long.
+                let retries = std::time::Duration::from_mins(30);
+                ops.tasks.join(task.id, retries).await
+            })
+        })
     }
     .check();
 }
