@@ -368,7 +368,8 @@ proptest! {
                 prop_assert_eq!(again.as_ref(), Ok(&plan.document));
             }
             Err(ProposeError::Invalid(problems)) => {
-                let lines = bytes.split(|b| *b == b'\n').count();
+                // A lone carriage return also ends a line.
+                let lines = String::from_utf8_lossy(&bytes).replace("\r\n", "\n").split(['\r', '\n']).count();
                 prop_assert!(!problems.list.is_empty());
                 for problem in &problems.list {
                     prop_assert!((1..=lines).contains(&problem.line), "{}", problem);
