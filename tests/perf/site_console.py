@@ -27,11 +27,12 @@ def _large_site() -> Iterator[Desk]:
         first = site.host("node1")
         first.check("sanctum site create office --pool-path /srv/pool")
         first.check(f"echo {PASSWORD} | sanctum user create anna --role administrator --password-stdin")
-        for number in range(2, NODES + 1):
-            first.check(f"sanctum site add {site.host(f'node{number}').check('sanctum site prepare')}")
         first.check("sanctum vm create base --disk 1M --memory 64M --nic br0 --offline && sanctum vm template base")
         for start in range(1, VMS, 10):
             first.check(f"sanctum vm clone base {' '.join(f'vm{number}' for number in range(start, min(start + 10, VMS)))}")
+        # Last, because every node applies every change, and all of them share this machine.
+        for number in range(2, NODES + 1):
+            first.check(f"sanctum site add {site.host(f'node{number}').check('sanctum site prepare')}")
         desk = site.host("desk").machine.node
         assert desk is not None
         with browsers(desk, Path(name), "https://10.0.1.11:7260") as people:
