@@ -143,8 +143,14 @@ pub fn drive<S: Scenario>(scenario: &S) -> Result<(), String> {
     }
     let is_complete = |state: &str| state == clean.state;
     for (index, step) in clean.steps.iter().enumerate() {
+        let mut ends_at_failure = false;
         for &fault in S::FAULTS.iter().filter(|fault| fault.applies_to(step)) {
+            // If no step follows the failed one, an outage is the same run again.
+            if fault == Fault::Outage && ends_at_failure {
+                continue;
+            }
             let run = run(scenario, Some((index, fault)), &is_complete);
+            ends_at_failure = fault == Fault::Fail && run.steps.len() == index + 1;
             let is_interruption = matches!(fault, Fault::Interrupt | Fault::InterruptAfter);
             let why = match (&run.outcome, is_complete(&run.state)) {
                 (Ok(()), false) => "reports a false success",
