@@ -31,6 +31,8 @@ pub(crate) enum Goal {
     Copying(Backing),
     /// The settings have a device with this name and storage.
     Device(String, Backing),
+    /// This device has the other RBD image. If so, its previous image gets a new identity.
+    Replaced(Box<Device>, Backing),
     /// The settings have a device with this name and new image. If they do not, the image is deleted.
     NewImage(String, Image),
     /// The settings lack this device. If so, its image file and its key are deleted.

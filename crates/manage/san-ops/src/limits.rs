@@ -72,3 +72,9 @@ pub(crate) const DEVICE_OPEN_WAIT: Duration = Duration::from_secs(60);
 
 /// The longest CHAP secret that Windows accepts.
 pub(crate) const WINDOWS_SECRET_CHARS: usize = 16;
+
+/// How long a restarted service waits for Ceph to learn the outcome of a task. After a power cut, Ceph starts too.
+pub(crate) const CEPH_START_WAIT: Duration = Duration::from_secs(1800);
+
+/// Pause between two such attempts.
+pub(crate) const CEPH_START_POLL: Duration = Duration::from_secs(2);

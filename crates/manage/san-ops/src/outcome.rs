@@ -10,6 +10,7 @@ use tasks::Running;
 use crate::backups::has_fault;
 use crate::ceph_access::retry;
 use crate::devices::deletion::{drop_unused_key, remove_unused};
+use crate::devices::restore::finish_replacement;
 use crate::goal::{Goal, Image, is_rbd, rbd_name, rbd_note};
 use crate::{SanOps, limits, pools, snapshots};
 
@@ -20,13 +21,65 @@ pub fn resume_tasks(ops: &SanOps) {
 }
 
 pub(crate) async fn check(ops: SanOps, goal: Goal, running: Running) -> Result<()> {
+    let is_in_ceph = match &goal {
+        Goal::Device(_, backing) | Goal::Replaced(_, backing) => backing.is_rbd(),
+        Goal::NoDevice(device, _) => device.backing.is_rbd(),
+        _ => false,
+    };
+    if is_in_ceph && ops.current()?.document.iscsi.ceph.is_some() {
+        pull_from_ceph(&ops, &running).await.map_err(unknown)?;
+    }
+    let task = running.task();
+    // A restore warns only of lost data. A long report is not stored.
+    let loss = task
+        .warnings
+        .first()
+        .filter(|_| task.kind == TaskKind::Restore);
+    let loss = loss.map(|loss| format!("only a part was restored: {loss}"));
+    match is_reached(ops, goal, running).await {
+        Ok(true) => loss.map_or(Ok(()), |loss| Err(Problem::new(Code::Internal, loss))),
+        Ok(false) => Err(tasks::interrupted()),
+        Err(problem) => Err(loss.into_iter().fold(problem, Problem::detail)),
+    }
+}
+
+/// A change reaches the gateway group's settings in Ceph before it reaches this host's.
+async fn pull_from_ceph(ops: &SanOps, running: &Running) -> Result<()> {
+    let deadline = tasks::now() + limits::CEPH_START_WAIT;
+    let mut ticks = tasks::ticks(limits::CEPH_START_POLL);
+    loop {
+        ticks.tick().await;
+        let pulled = match ops.ceph_client().await {
+            Ok(_) => {
+                ops.alone_at_last(|admin| async move { admin.pull_shared().await })
+                    .await
+            }
+            Err(problem) => Err(problem),
+        };
+        if pulled.is_ok() || tasks::now() > deadline || !running.step("waiting for Ceph") {
+            return pulled;
+        }
+    }
+}
+
+async fn is_reached(ops: SanOps, goal: Goal, running: Running) -> Result<bool> {
     let current = ops.current()?;
     let stored = |name: &str| Some(&current.document.iscsi.device(name)?.backing);
     let list = async |name: String| ops.backups.list(&ops, &name).await.map_err(unknown);
-    let is_reached = match goal {
+    Ok(match goal {
         Goal::Finished => true,
         Goal::Device(name, backing) if stored(&name).is_some_and(|it| is_same(it, &backing)) => {
             true
+        }
+        Goal::Replaced(old, new) if stored(&old.name).is_some_and(|it| is_same(it, &new)) => {
+            finish_replacement(&ops, *old).await?;
+            true
+        }
+        Goal::Replaced(_, backing) => {
+            let closed = "the device may stay closed until a restore succeeds";
+            return Err(rbd_left(&backing)
+                .unwrap_or_else(tasks::interrupted)
+                .detail(closed));
         }
         Goal::Device(_, backing) | Goal::Copying(backing) => {
             return Err(rbd_left(&backing).unwrap_or_else(tasks::interrupted));
@@ -50,9 +103,11 @@ pub(crate) async fn check(ops: SanOps, goal: Goal, running: Running) -> Result<(
                     .map_err(deleted)?;
                 drop_unused_key(&ops, device.name.clone(), device.encryption.clone()).await?;
             }
-            return rbd_left(&device.backing).map(deleted).map_or(Ok(()), Err);
+            return rbd_left(&device.backing).map(deleted).map_or(Ok(true), Err);
         }
-        Goal::RollBack(of, name, begun) => return rolled_back(&ops, of, &name, begun).await,
+        Goal::RollBack(of, name, begun) => {
+            rolled_back(&ops, of, &name, begun).await.map(|()| true)?
+        }
         Goal::Snapshot { devices, name } => {
             let state = || async { has_snapshots(&ops, &devices, &name) };
             retry(Code::Busy, limits::DEVICE_OPEN_WAIT, state)
@@ -75,13 +130,7 @@ pub(crate) async fn check(ops: SanOps, goal: Goal, running: Running) -> Result<(
         Goal::Repaired(repository) => has_fault(&ops, &repository) == Some(false),
         Goal::Volumes { pool, ids } => pools::find(&ops, &pool)
             .is_ok_and(|pool| ids.iter().all(|id| pool.volume(id).is_some())),
-    };
-    let task = running.task();
-    // A restore warns only of lost data. A long report is not stored.
-    if let (true, TaskKind::Restore, Some(loss)) = (is_reached, task.kind, task.warnings.first()) {
-        return Err(problem!(Internal, "only a part was restored: {loss}"));
-    }
-    is_reached.then_some(()).ok_or_else(tasks::interrupted)
+    })
 }
 
 /// Waits while the data path resumes a rollback.

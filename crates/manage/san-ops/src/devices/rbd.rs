@@ -52,6 +52,13 @@ impl ImageName {
         Ok(())
     }
 
+    /// Whether the device has this image, perhaps under a new name.
+    pub(super) fn is_used_by(&self, device: &Device) -> bool {
+        self.backs(device)
+            || self.id.is_some()
+                && Self::of(device).is_some_and(|it| (&it.pool, &it.id) == (&self.pool, &self.id))
+    }
+
     fn backs(&self, device: &Device) -> bool {
         Self::of(device).is_some_and(|other| other.pool == self.pool && other.image == self.image)
     }

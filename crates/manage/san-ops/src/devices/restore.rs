@@ -14,10 +14,12 @@ use tasks::Running;
 
 use super::deletion::remove_unused;
 use super::rbd::{ImageName, wait_until_ready};
-use super::registration::{key_name, register, set_goal};
+use super::registration::{key_name, register};
 use super::{foresee, insert};
 use crate::goal::Goal;
 use crate::{SanOps, backups, ceph_access, goal, snapshots};
+
+const SAME_IDENTITY: &str = "the device was restored, but its previous image may have the same identity; do not serve that image";
 
 /// Restores a backup as a new device, or into an existing device.
 #[boxed::future]
@@ -92,7 +94,8 @@ async fn replace<F: Future<Output = Result<Option<FileId>>>>(
     let file = copy(goal::new_image(running, &name)).await?;
     let image = file.zip(new.backing.path().map(ToOwned::to_owned));
     if is_rbd {
-        set_goal(running, &new).await;
+        let goal = Goal::Replaced(old.clone().into(), new.backing.clone());
+        running.set_goal(&goal).await;
     }
     let device = name.clone();
     let replaced = admin.alone_at_last(move |admin| async move {
@@ -183,9 +186,28 @@ async fn replace_rbd(
     };
     match (ended.await, replaced) {
         (Ok(()), replaced) => replaced,
-        (Err(left), Ok(_)) => Err(left.detail("the device was restored, but its previous image has the same identity; do not serve that image")),
+        (Err(left), Ok(_)) => Err(left.detail(SAME_IDENTITY)),
         (Err(left), Err(problem)) => Err(problem.detail(format!("the new RBD image remains, and the device may stay closed until a restore succeeds: {}", left.what))),
     }
+}
+
+/// Finishes [`replace_rbd`] if the service stopped after the switch.
+pub(crate) async fn finish_replacement(admin: &Admin, old: Device) -> Result<()> {
+    let name = old.name.clone();
+    let ended = admin.alone_at_last(|admin| async move {
+        let (current, image) = (admin.current()?, ImageName::of(&old));
+        let mut devices = current.document.iscsi.devices.iter();
+        match devices.find(|it| image.as_ref().is_some_and(|image| image.is_used_by(it))) {
+            Some(it) => Err(problem!(
+                InUse,
+                "device {} uses the previous image",
+                it.name
+            )),
+            None => end_retirement(&admin, old, true).await,
+        }
+    });
+    ended.await.map_err(|left| left.detail(SAME_IDENTITY))?;
+    wait_until_ready(admin, &name).await
 }
 
 async fn end_retirement(admin: &Admin, device: Device, is_replaced: bool) -> Result<()> {

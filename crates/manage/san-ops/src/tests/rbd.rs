@@ -78,6 +78,12 @@ async fn is_served(ops: &SanOps, device: &str) -> bool {
 }
 
 impl OnCeph {
+    fn naa(&self, image: &str) -> Value {
+        let id = self.pool.open_image(image, true).unwrap().id().unwrap();
+        let stored = self.pool.read_map(&ceph::lun_object(&id)).unwrap();
+        serde_json::from_slice::<Value>(&stored["state"]).unwrap()["naa"].take()
+    }
+
     fn images(&self, ops: &SanOps) -> Vec<String> {
         let keys = self.pool.read_map("rbd_directory").unwrap().into_keys();
         let names = keys.filter_map(|key| Some(key.strip_prefix("name_")?.to_owned()));
@@ -165,6 +171,10 @@ impl Scenario for OnCeph {
             let opened = self.pool.open_image(image, true).unwrap();
             let data = opened.read(0, 512, Buffer::zeroed(512)).await.unwrap();
             let is_served = is_served(ops, &device.name).await;
+            if *image != device.name && self.naa(image) == self.naa(&device.name) {
+                let problem = format!("{:?}", ops.tasks().list().pop().unwrap().problem);
+                assert!(problem.contains("the same identity"), "{problem}");
+            }
             let stem = device.name.replace(&name(ops, ""), "");
             all.push(format!(
                 "{stem} {:?}, replaced: {}, served: {is_served}",
