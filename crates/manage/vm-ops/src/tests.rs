@@ -6,7 +6,7 @@ mod running;
 mod san;
 
 use std::fmt::Write;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::Result;
 use api::task::{Task, TaskKind};
@@ -57,6 +57,8 @@ struct Operation {
     setup: Option<fn(VmOps) -> Started>,
     /// A last change of the prepared site.
     adjust: fn(&Site),
+    /// Each run gets a copy of this site.
+    prepared: OnceLock<Arc<Site>>,
 }
 
 impl Operation {
@@ -66,6 +68,7 @@ impl Operation {
             unfinished: None,
             setup: None,
             adjust: |_| {},
+            prepared: OnceLock::new(),
         }
     }
 
@@ -141,6 +144,9 @@ impl Scenario for Operation {
 
     /// The VM `mail` with two disks and the disk `data`. Each has the snapshot `one` of older data, and the VM a backup.
     async fn prepare(&self) -> Arc<Site> {
+        if let Some(site) = self.prepared.get() {
+            return site.copy();
+        }
         let site = Site::new();
         let ((ops, _), tasks) = self.boot(&site, Steps::default()).await;
         let run = async |started: Started| outcome(&tasks, &started.await.unwrap()).await.unwrap();
@@ -194,7 +200,7 @@ impl Scenario for Operation {
         }
         write("new");
         (self.adjust)(&site);
-        site
+        self.prepared.get_or_init(|| site).copy()
     }
 
     async fn boot(&self, site: &Arc<Site>, steps: Steps) -> (Self::Service, Tasks) {
@@ -510,6 +516,42 @@ async fn a_restore_refuses_a_pool_that_lacks_the_newest_backup() {
     }
     restore(&all[0].id, "other").await.unwrap();
     restore("mail", "main").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_warns_of_repositories_that_are_out_of_reach() {
+    let scenario = Operation::of(|_| unreachable!());
+    let ((ops, site), tasks) = scenario
+        .boot(&scenario.prepare().await, Steps::default())
+        .await;
+    let warnings = async |started: Started| {
+        outcome(&tasks, &started.await.unwrap()).await.unwrap();
+        tasks.list().pop().unwrap().warnings.join("; ")
+    };
+    let back_up = || backups::back_up(ops.clone(), by(), "mail".into(), body(json!({})));
+    let restore = || backups::restore_vm(ops.clone(), by(), body(json!({"backup": "mail"})));
+    assert_eq!(warnings(restore()).await, "");
+
+    site.san.lock().repository = Some("usb");
+    warnings(back_up()).await;
+    site.san.lock().repository = None;
+    site.san.lock().backups.truncate(2);
+    assert!(
+        warnings(restore())
+            .await
+            .contains("not searched: repository usb")
+    );
+    warnings(back_up()).await;
+    assert_eq!(warnings(restore()).await, "");
+
+    site.state.lock().pools.get_mut("other").unwrap().sans = vec!["san2".into()];
+    disks::prepare_removal(&ops, "other").await.unwrap();
+    site.state.lock().pools.remove("other");
+    assert!(
+        warnings(restore())
+            .await
+            .contains("not searched: the repositories of san2")
+    );
 }
 
 #[test]

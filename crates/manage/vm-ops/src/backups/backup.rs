@@ -11,8 +11,8 @@ use san_config::snapshot::Consistency;
 use tasks::Running;
 use user_text::size;
 
-use super::catalog;
 use super::definition::Definition;
+use super::{catalog, destinations};
 use crate::database::volume_of;
 use crate::goal::Goal;
 use crate::{Node, San, database, look};
@@ -55,6 +55,14 @@ pub(crate) async fn plan(node: &Node, vm: &str, new: &NewVmBackup) -> Result<Bac
 /// Runs the backup, and describes the result.
 pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Result<String> {
     let BackupOrder { vm, repository, .. } = &backup.order;
+    if let Err(problem) = destinations::remember(node, &backup.remote.pool, Some(repository)).await
+    {
+        running.warn(vec![
+            problem
+                .context("cannot record the use of the repository")
+                .what,
+        ]);
+    }
     running.step(&format!("freezing VM {vm}"));
     // A schedule's task has more to do than this backup.
     let set_goal = async |task| {

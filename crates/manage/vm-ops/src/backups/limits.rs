@@ -25,3 +25,6 @@ pub(super) const BUSY_PAUSE: Duration = Duration::from_secs(60);
 
 /// Attempts to update a shared record that other nodes change at the same time.
 pub(super) const RECORD_ATTEMPTS: usize = 8;
+
+/// Repositories whose last use the cluster remembers.
+pub(super) const DESTINATIONS_MAX: usize = 128;

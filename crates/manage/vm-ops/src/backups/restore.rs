@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::cluster::RoleText;
-use api::vm_backups::{RestoreVm, VmBackup};
+use api::vm_backups::{PoolRepository, RestoreVm, VmBackup};
 use api::{Code, Problem, Result, problem};
 use cluster::State;
 use cluster::machine::Machine;
@@ -13,8 +13,8 @@ use node::pool::Source;
 use peer_api::backups::Backups;
 use tasks::Running;
 
-use super::catalog;
 use super::definition::{Definition, drop_missing_needs, is_iso};
+use super::{catalog, destinations};
 use crate::create::Draft;
 use crate::{Node, Operation, San, database, look};
 
@@ -97,7 +97,7 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
     if pool.is_some() {
         database::choose(node, pool)?;
     }
-    let (repositories, mut skipped) =
+    let (mut repositories, mut skipped) =
         catalog::search(node, pool, request.repository.as_deref()).await?;
     if repositories.is_empty() {
         return Err(catalog::not_granted(pool, None));
@@ -106,9 +106,16 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
     if let Some(pool) = pool
         && !all.iter().any(|it| catalog::has_id(&it.0, &request.backup))
     {
-        skipped = check_other_pools(node, pool, request, &all).await?;
+        skipped = check_other_pools(node, pool, request, &all, &mut repositories).await?;
     }
-    let (backup, places) = catalog::find(all, &request.backup).map_err(|problem| {
+    let found = catalog::find(all, &request.backup);
+    if request.repository.is_none() {
+        let time = found
+            .as_ref()
+            .map_or(jiff::Timestamp::MIN, |it| it.0.created);
+        skipped.extend(destinations::missed(node, &repositories, time));
+    }
+    let (backup, places) = found.map_err(|problem| {
         let details = skipped.iter().map(|it| format!("not searched: {it}"));
         details.fold(problem, Problem::detail)
     })?;
@@ -135,6 +142,7 @@ async fn check_other_pools(
     pool: &str,
     request: &RestoreVm,
     own: &[catalog::Located],
+    searched: &mut Vec<PoolRepository>,
 ) -> Result<Vec<String>> {
     let (mut others, mut skipped) =
         catalog::search(node, None, request.repository.as_deref()).await?;
@@ -145,6 +153,7 @@ async fn check_other_pools(
             skipped.push(format!("the other pools ({})", problem.what));
             Vec::new()
         });
+    searched.extend(others);
     let is_wanted = |it: &VmBackup| it.vm == request.backup || catalog::has_id(it, &request.backup);
     let newest = own
         .iter()

@@ -38,7 +38,7 @@ pub(super) struct Site {
     pub(super) san: Mutex<Stored>,
     pub(super) directory: tempfile::TempDir,
     records: Mutex<BTreeMap<String, (u64, Value)>>,
-    keyring: Keyring,
+    keyring: Arc<Keyring>,
 }
 
 impl Site {
@@ -91,7 +91,18 @@ impl Site {
             san: Mutex::default(),
             directory: super::scratch(),
             records: Mutex::default(),
-            keyring: Keyring::create(CLUSTER).unwrap(),
+            keyring: Keyring::create(CLUSTER).unwrap().into(),
+        })
+    }
+
+    /// A separate site with the same content, and without task records.
+    pub(super) fn copy(&self) -> Arc<Self> {
+        Arc::new(Self {
+            state: self.state.lock().clone().into(),
+            san: self.san.lock().clone().into(),
+            directory: super::scratch(),
+            records: self.records.lock().clone().into(),
+            keyring: Arc::clone(&self.keyring),
         })
     }
 

@@ -30,7 +30,7 @@ pub(super) struct Volume {
     pub(super) snapshots: Vec<(SnapshotInfo, String)>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Stored {
     pub(super) volumes: BTreeMap<String, Volume>,
     /// Each disk of each backup, with its data and the VM's definition.
@@ -39,6 +39,8 @@ pub(super) struct Stored {
     pub(super) snapshots_max: Option<usize>,
     /// How many of the oldest disk backups the pool `other` can read. Without any, it has no repository.
     pub(super) backups_of_other: usize,
+    /// The name of the repository, if it is not `nas`.
+    pub(super) repository: Option<&'static str>,
     deleted: BTreeSet<String>,
     tasks: Vec<Task>,
     ticks: i64,
@@ -305,13 +307,15 @@ impl Backups for Pool<'_> {
 
     async fn repositories(&self) -> Result<Vec<String>> {
         let has_one = self.1 == "main" || self.0.lock().backups_of_other > 0;
-        Ok(Vec::from_iter(has_one.then(|| "nas".into())))
+        Ok(Vec::from_iter(
+            has_one.then(|| self.0.lock().repository.unwrap_or("nas").into()),
+        ))
     }
 
     async fn granted_repositories(&self) -> Result<Vec<(String, bool)>> {
-        Ok(Vec::from_iter(
-            (self.1 == "main").then(|| ("nas".into(), true)),
-        ))
+        Ok(Vec::from_iter((self.1 == "main").then(|| {
+            (self.0.lock().repository.unwrap_or("nas").into(), true)
+        })))
     }
 
     async fn backups(&self, _: String) -> Result<Vec<VmBackup>> {
