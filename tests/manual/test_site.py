@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import time
 
 import pytest
 
@@ -240,3 +241,24 @@ def test_a_cluster_in_the_san_service_stays_reachable_and_becomes_a_site(site):
     wait_until_online(host, {("node1", "node"), ("host1", "witness")})
     host.check("sanctum site remove host1 --yes")
     assert "not part of a site" in refusal(witness, "site status")
+
+
+def test_long_a_new_node_may_be_slow_to_catch_up(site):
+    first, second = site.host("node1"), site.host("node2")
+    first.check("sanctum site create office")
+    token = second.check("sanctum site prepare").strip()
+    rule = "to 10.0.0.0/16 ipproto tcp dport 7260 prohibit"
+    second.check(f"ip rule add {rule}")
+    first.check(f"(sanctum site add {token}; echo exit $?) >added 2>&1 &")
+
+    def is_waiting():
+        return any(task.get("step") == "find the services of node2" for task in query(first, "task list"))
+
+    wait.until("node2 is asked for its services", is_waiting, SECONDS)
+    # Longer than node2 holds back its refusal.
+    end = time.monotonic() + 15
+    wait.until("node2 has refused", lambda: time.monotonic() > end or not is_waiting(), SECONDS)
+    second.check(f"ip rule del {rule}")
+    wait.until("the command ends", lambda: "exit " in first.check("cat added"), SECONDS)
+    assert "exit 0" in first.check("cat added")
+    wait_until_online(first, {(host, role) for host in ("node1", "node2") for role in ("node", "san")})

@@ -19,3 +19,9 @@ pub(crate) const CHANGES_SHOWN: usize = 24;
 
 /// How long the task of an interrupted workflow waits for quorum.
 pub(crate) const OUTCOME_TIME_MAX: Duration = Duration::from_mins(10);
+
+/// How long a new node may need to apply the log of the cluster database. With 500 VMs, that is thousands of entries.
+pub(crate) const CATCH_UP_TIME_MAX: Duration = Duration::from_mins(5);
+
+/// Pause between two requests to such a node.
+pub(crate) const CATCH_UP_POLL: Duration = Duration::from_secs(1);

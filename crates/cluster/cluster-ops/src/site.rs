@@ -5,12 +5,12 @@ use cluster::model::Life;
 use cluster::site::ServiceRole;
 use futures_util::future::join_all;
 use node::limits::{CALL_TIME_MAX, SITE_QUERY_TIME};
-use node::links::Place;
+use node::links::{CallError, Place};
 use node::node::Node;
 use node::route::{self, Route};
 
 use crate::members::look;
-use crate::{ClusterHost, Error, Progress, StepError};
+use crate::{ClusterHost, Error, Progress, StepError, limits};
 
 /// A node, or a service that the site manages.
 #[derive(Clone, Debug)]
@@ -41,6 +41,24 @@ impl Service {
         request: &Q,
     ) -> Result<A, StepError> {
         self.call_within(node, route, request, CALL_TIME_MAX).await
+    }
+
+    /// Tokens for the other services on a node's host. A node refuses this until it has caught up with the database.
+    pub(crate) async fn tokens(&self, node: &Node) -> Result<Vec<String>, StepError> {
+        let deadline = node::now() + limits::CATCH_UP_TIME_MAX;
+        while let Some(place) = self.place.as_ref().filter(|_| node::now() < deadline) {
+            let links = node.member().links();
+            match links
+                .call(place, route::SITE_SERVICES, &(), CALL_TIME_MAX)
+                .await
+            {
+                Err(CallError::Refused { status: 403, .. }) => {
+                    tokio::time::sleep(limits::CATCH_UP_POLL).await
+                }
+                answer => return Ok(answer?),
+            }
+        }
+        self.call(node, route::SITE_SERVICES, &()).await
     }
 
     /// Sends a request to the service.

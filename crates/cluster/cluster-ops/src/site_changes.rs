@@ -174,7 +174,7 @@ async fn add_all(
         .filter(|one| one.is_node() && nodes.contains(&one.name))
     {
         let work = async {
-            for token in one.call(node, route::SITE_SERVICES, &()).await? {
+            for token in one.tokens(node).await? {
                 pending.push((
                     contact(host, &token, Purpose::Site).await?,
                     Some(one.host.clone()),
