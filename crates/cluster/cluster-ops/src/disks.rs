@@ -28,9 +28,27 @@ pub struct NewDisk<'a> {
 }
 
 impl NewDisk<'_> {
-    fn step(&self) -> String {
+    /// The step that adds the disk. `prepare` returns the LUN's identity and the commands.
+    async fn commit(
+        &self,
+        node: &Node,
+        prepare: impl Future<Output = Result<(String, Vec<Command>), StepError>>,
+        detail: fn(&str) -> String,
+        progress: &mut Progress,
+    ) -> Result<(), StepError> {
         let (lun, target, name) = (self.lun, self.target, self.name);
-        format!("add LUN {lun} of {target} as cluster disk {name}")
+        let what = format!("add LUN {lun} of {target} as cluster disk {name}");
+        let prepared = progress.prepare(&what, prepare).await;
+        if let Ok((identity, _)) = &prepared {
+            progress.ends_with_new(Part::Disk(name.to_owned()), identity.clone());
+        }
+        let work = async {
+            let (identity, commands) = prepared?;
+            let added = node.member().ask(Command::Each { commands }).await;
+            added.map_err(Error::Command)?;
+            Ok(detail(&identity))
+        };
+        progress.step(what, work).await
     }
 
     fn advise_use(&self, progress: &mut Progress) {
@@ -59,14 +77,13 @@ pub async fn add(
 ) -> Result<(), Error> {
     let node = host.needed()?;
     let san = contact(host, token, Purpose::Disk).await?;
-    let work = async {
-        let format = new.format.map(str::to_owned);
-        let disk = admit::disk(&node, &san, new.name, new.target, new.lun, format).await?;
-        Ok(format!("{}; all nodes have access", disk.identity))
-    };
-    progress.ends_with(Part::Disk(new.name.to_owned()), true);
-    match progress.step(new.step(), work).await {
+    let format = new.format.map(str::to_owned);
+    let grant =
+        async { Ok(admit::disk(&node, &san, new.name, new.target, new.lun, format).await?) };
+    let detail = |identity: &str| format!("{identity}; all nodes have access");
+    match new.commit(&node, grant, detail, progress).await {
         Ok(()) => {
+            // If the service stops here, the nodes find the gateways in their next poll.
             for unused in node.find_gateways(new.name).await {
                 progress.advise(unused);
             }
@@ -93,7 +110,7 @@ pub async fn add_third_party(
     progress: &mut Progress,
 ) -> Result<(), Error> {
     let node = host.needed()?;
-    let work = async {
+    let prepare = async {
         if portals.is_empty() {
             let advice = "specify `--portal`, or pass `--san` with a token from `sanctum host token --for disk` on the SAN";
             return Err(StepError::new(
@@ -108,7 +125,7 @@ pub async fn add_third_party(
             target: new.target.to_owned(),
             lun: new.lun,
             portals: portals.to_vec(),
-            identity,
+            identity: identity.clone(),
             chap,
             guests: None,
             gate: None,
@@ -119,12 +136,10 @@ pub async fn add_third_party(
         let name = new.name.to_owned();
         let mut commands = Vec::from_iter(set_secret);
         commands.push(Command::AddDisk { name, disk });
-        let added = node.member().ask(Command::Each { commands }).await;
-        added.map_err(Error::Command)?;
-        Ok("fenced by persistent reservations only".to_owned())
+        Ok((identity, commands))
     };
-    progress.ends_with(Part::Disk(new.name.to_owned()), true);
-    if progress.step(new.step(), work).await.is_ok() {
+    let detail = |_: &str| "fenced by persistent reservations only".to_owned();
+    if new.commit(&node, prepare, detail, progress).await.is_ok() {
         new.advise_use(progress);
     }
     Ok(())

@@ -64,13 +64,19 @@ pub async fn create(
     let node = found(host, &new, progress).await?;
     for (index, guest) in guests.iter().enumerate() {
         if index + 1 == guests.len() && witness.is_none() {
-            progress.ends_with(Part::Node(guest.introduction.name.clone()), true);
+            progress.ends_with_new(
+                Part::Node(guest.introduction.name.clone()),
+                guest.fingerprint(),
+            );
         }
         nodes::join(&node, guest, progress).await;
     }
     if let Some(guest) = &witness {
         if guest.introduction.portals.is_empty() {
-            progress.ends_with(Part::Witness(guest.introduction.name.clone()), true);
+            progress.ends_with_new(
+                Part::Witness(guest.introduction.name.clone()),
+                guest.fingerprint(),
+            );
         }
         witness::join(&node, guest, progress).await;
         crate::networks::mark_storage(&node, &guest.introduction.portals, progress).await;

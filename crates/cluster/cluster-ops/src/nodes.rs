@@ -22,7 +22,10 @@ pub async fn add(
 ) -> Result<String, Error> {
     let node = host.needed()?;
     let guest = contact(host, token, Purpose::Join).await?;
-    progress.ends_with(Part::Node(guest.introduction.name.clone()), true);
+    progress.ends_with_new(
+        Part::Node(guest.introduction.name.clone()),
+        guest.fingerprint(),
+    );
     join(&node, &guest, progress).await;
     Ok(guest.introduction.name)
 }

@@ -42,6 +42,37 @@ impl fmt::Display for Change {
     }
 }
 
+/// The change that completes a workflow.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct LastChange {
+    pub(crate) change: Change,
+    /// Tells the added part from one that another workflow adds under the same name: a host's fingerprint, a LUN's
+    /// identity, or `SAN/POOL`.
+    pub(crate) identity: Option<String>,
+}
+
+impl LastChange {
+    fn is_own(&self, state: &State) -> bool {
+        let Some(own) = &self.identity else {
+            return true;
+        };
+        match &self.change.0 {
+            Part::Node(name) => state
+                .nodes
+                .values()
+                .any(|it| (&it.name, &it.host) == (name, own)),
+            Part::Witness(_) => state.witness().is_some_and(|it| it.1.host == *own),
+            Part::Disk(name) => state.disks.get(name).is_some_and(|it| it.identity == *own),
+            Part::Pool(name) => state.pools.get(name).is_some_and(|it| {
+                it.sans
+                    .iter()
+                    .any(|san| format!("{san}/{}", it.remote) == *own)
+            }),
+            Part::Membership | Part::Service(_) | Part::Started => false,
+        }
+    }
+}
+
 fn parts(state: &State) -> BTreeSet<Part> {
     let mut all = BTreeSet::from([Part::Membership]);
     let nodes = state.nodes.values().filter(|node| !node.is_vacant());
@@ -64,10 +95,18 @@ fn parts(state: &State) -> BTreeSet<Part> {
 pub struct Goal {
     before: BTreeSet<Part>,
     /// The change that completes the workflow, once all earlier steps have succeeded.
-    pub last: Option<Change>,
+    pub last: Option<LastChange>,
+    is_finished: bool,
 }
 
 impl Goal {
+    /// The goal of a workflow whose steps have all succeeded.
+    pub const FINISHED: Self = Self {
+        before: BTreeSet::new(),
+        last: None,
+        is_finished: true,
+    };
+
     /// The goal of a workflow that starts now.
     #[must_use]
     pub fn new(host: &ClusterHost) -> Self {
@@ -75,22 +114,26 @@ impl Goal {
         Self {
             before: before.unwrap_or_default(),
             last: None,
+            is_finished: false,
         }
     }
 
     /// Waits for quorum. Unless the workflow is complete, fails with the changes since its start.
     #[boxed::future]
     pub async fn check(self, host: ClusterHost) -> Result<(), Error> {
+        if self.is_finished {
+            return Ok(());
+        }
         let deadline = node::now() + crate::limits::OUTCOME_TIME_MAX;
-        let now = loop {
+        let state = loop {
             if matches!(host.needs_membership(), Err(Error::NotANode)) {
-                break BTreeSet::new();
+                break None;
             }
             if let Some(node) = host.node()
                 && { node.member().voter().watch().borrow().quorum }
                 && node.member().voter().read().await.is_ok()
             {
-                break node.member().voter().look(parts);
+                break Some(node.member().voter().look(State::clone));
             }
             if node::now() > deadline {
                 let unknown = "this node has not regained quorum, so the outcome is unknown";
@@ -98,10 +141,18 @@ impl Goal {
             }
             tokio::time::sleep(crate::limits::VOTERS_POLL).await;
         };
+        self.compare(state.as_ref())
+    }
+
+    fn compare(self, state: Option<&State>) -> Result<(), Error> {
+        let now = state.map(parts).unwrap_or_default();
         let changed = self.before.symmetric_difference(&now);
         let changes = Vec::from_iter(changed.map(|part| Change(part.clone(), now.contains(part))));
-        if self.last.is_some_and(|last| changes.contains(&last)) {
-            return Ok(());
+        if let Some(last) = self.last.filter(|last| changes.contains(&last.change)) {
+            return match state.is_none_or(|state| last.is_own(state)) {
+                true => Ok(()),
+                false => Err(Error::Interrupted(format!("a different {}", last.change))),
+            };
         }
         // Without a membership, this host cannot tell what the cluster has.
         let count = if now.is_empty() {
@@ -119,5 +170,41 @@ impl Goal {
             shown.push(format!("and {} more changes", changes.len() - count));
         }
         Err(Error::Interrupted(shown.join(", ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_part_with_the_same_name_is_no_success() {
+        let mut state = State::default();
+        let before = parts(&state);
+        let (remote, sans) = ("fast".to_owned(), vec!["gw1".into(), "gw2".into()]);
+        state
+            .pools
+            .insert("main".into(), cluster::pool::Pool { remote, sans });
+        let disk = serde_json::json!({"target": "t", "lun": 0, "portals": [], "identity": "naa.1"});
+        state
+            .disks
+            .insert("data".into(), serde_json::from_value(disk).unwrap());
+        let outcome = |part: &Part, identity: &str| {
+            let (change, identity) = (Change(part.clone(), true), Some(identity.to_owned()));
+            let (before, last) = (before.clone(), Some(LastChange { change, identity }));
+            Goal {
+                before,
+                last,
+                is_finished: false,
+            }
+            .compare(Some(&state))
+        };
+        let (pool, disk) = (Part::Pool("main".into()), Part::Disk("data".into()));
+        outcome(&pool, "gw2/fast").unwrap();
+        outcome(&disk, "naa.1").unwrap();
+        for (part, other) in [(&pool, "gw2/slow"), (&pool, "san/fast"), (&disk, "naa.2")] {
+            let error = outcome(part, other).unwrap_err().to_string();
+            assert!(error.contains("a different"), "{error}");
+        }
     }
 }

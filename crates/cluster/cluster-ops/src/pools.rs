@@ -25,7 +25,7 @@ pub async fn add(
         Ok(String::new())
     };
     let san = &san.introduction.name;
-    progress.ends_with(Part::Pool(name.to_owned()), true);
+    progress.ends_with_new(Part::Pool(name.to_owned()), format!("{san}/{remote}"));
     match progress.step(format!("add pool {remote} of {san}"), work).await {
         Ok(()) => progress.advise("create a VM with `sanctum vm create NAME --disk 40G --iso FILE`, or with `sanctum vm import`"),
         Err(_) => progress.advise(format!("check the pool with `sanctum pool list` on {san}")),

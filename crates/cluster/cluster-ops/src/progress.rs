@@ -8,11 +8,11 @@ use node::links::CallError;
 use node::node::NodeError;
 
 use crate::error::Error;
-use crate::outcome::{Change, Part};
+use crate::outcome::{Change, LastChange, Part};
 
 /// Runs before each step, and can fail it. Receives the change that completes the workflow, if the step makes it.
 pub type Checkpoint =
-    Box<dyn Fn(&str, Option<Change>) -> boxed::BoxFuture<'static, Result<(), String>> + Send>;
+    Box<dyn Fn(&str, Option<LastChange>) -> boxed::BoxFuture<'static, Result<(), String>> + Send>;
 
 /// A finished step of a workflow.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -97,7 +97,8 @@ pub struct Progress {
     observer: Box<dyn FnMut(&Step) + Send>,
     start_observer: Box<dyn FnMut(&str) + Send>,
     checkpoint: Checkpoint,
-    last: Option<Change>,
+    last: Option<LastChange>,
+    preparation: Duration,
 }
 
 impl fmt::Debug for Progress {
@@ -115,6 +116,7 @@ impl Progress {
             start_observer: Box::new(|_| {}),
             checkpoint: Box::new(|_, _| Box::pin(async { Ok(()) })),
             last: None,
+            preparation: Duration::ZERO,
         }
     }
 
@@ -132,7 +134,26 @@ impl Progress {
 
     /// Declares that the next step is the last, and that it adds or removes `part`.
     pub(crate) fn ends_with(&mut self, part: Part, is_added: bool) {
-        self.last = Some(Change(part, is_added)).filter(|_| !self.report.has_failure());
+        let (change, identity) = (Change(part, is_added), None);
+        self.last = Some(LastChange { change, identity }).filter(|_| !self.report.has_failure());
+    }
+
+    /// Like [`Self::ends_with`], for a new part whose name another workflow could take first.
+    pub(crate) fn ends_with_new(&mut self, part: Part, identity: String) {
+        self.ends_with(part, true);
+        if let Some(last) = &mut self.last {
+            last.identity = Some(identity);
+        }
+    }
+
+    /// Runs the first part of the step `what`, which finds out what the step will add.
+    pub(crate) async fn prepare<T>(&mut self, what: &str, work: impl Future<Output = T>) -> T {
+        let start = node::now();
+        // The step itself reports a failure of its checkpoint.
+        self.begin(what).await.ok();
+        let result = work.await;
+        self.preparation = start.elapsed();
+        result
     }
 
     /// Announces a step.
@@ -167,6 +188,7 @@ impl Progress {
             Ok(()) => work.await,
             Err(error) => Err(error),
         };
+        let preparation = std::mem::take(&mut self.preparation);
         let detail = match &result {
             Ok(detail) => detail.clone(),
             Err(error) => {
@@ -177,7 +199,7 @@ impl Progress {
         self.record(Step {
             what,
             detail,
-            duration: start.elapsed(),
+            duration: start.elapsed() + preparation,
             failed: result.is_err(),
         });
         result.map(drop)

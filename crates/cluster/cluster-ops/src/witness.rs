@@ -22,7 +22,10 @@ pub async fn set(
     let guest = contact(host, token, Purpose::Witness).await?;
     let previous = look(&node, |state| state.witness().map(|(_, one)| one.clone()));
     if previous.is_none() {
-        progress.ends_with(Part::Witness(guest.introduction.name.clone()), true);
+        progress.ends_with_new(
+            Part::Witness(guest.introduction.name.clone()),
+            guest.fingerprint(),
+        );
     }
     let is_set = join(&node, &guest, progress).await;
     let name = guest.introduction.name;

@@ -319,7 +319,7 @@ fn account(
     Ok(Account { user, secret: name })
 }
 
-/// Makes a LUN of one of our SANs a cluster disk. The SAN lets all nodes in and keeps its epoch.
+/// Has one of our SANs admit all nodes to a LUN. Returns the LUN's identity, and the commands that make it a cluster disk.
 ///
 /// # Errors
 /// [`AdmitError`]
@@ -331,7 +331,7 @@ pub async fn disk(
     target: &str,
     lun: u16,
     format: Option<String>,
-) -> Result<Disk, AdmitError> {
+) -> Result<(String, Vec<Command>), AdmitError> {
     guest.is_for(Purpose::Disk)?;
     let invitation = guest.invitation(node)?;
     let certificate = shown(&invitation);
@@ -382,8 +382,7 @@ pub async fn disk(
         name: name.to_owned(),
         disk: disk.clone(),
     });
-    node.member().ask(Command::Each { commands }).await?;
-    Ok(disk)
+    Ok((disk.identity, commands))
 }
 
 /// Adds the pool `remote` of one of our SANs under `name`.

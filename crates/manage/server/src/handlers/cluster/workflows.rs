@@ -82,6 +82,10 @@ async fn run_with<'a>(
         app.step("report the result").await.ok();
         let steps = progress.report();
         let failed = steps.steps.iter().find(|step| step.failed);
+        if failed.is_none() {
+            running.set_goal(&Goal::FINISHED).await;
+            app.step("report the audit event").await.ok();
+        }
         let done = done + failed.map_or("", |_| "; some steps failed");
         app.vms.audit(by, &subject, &done, "").await;
         running.conclude(&done);
