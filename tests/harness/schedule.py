@@ -133,6 +133,8 @@ ALONE = (
     "guest/test_host_ublk.py::test_the_ublk_way",
     "shares/test_branch_unhashed.py::test_long_readers_share_*",
     "vms/test_console.py::test_long_devices_templates_and_clones",
+    # It emulates a VM inside an emulated node, which needs a whole processor.
+    "vms/test_vlans.py::*",
     # It compares the blackouts of two builds.
     "vms/test_blackout.py::*",
     # They fail if an overloaded machine delays a gateway for a second or two.
