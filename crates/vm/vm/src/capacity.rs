@@ -175,13 +175,19 @@ pub async fn ask(program: &Path, accelerator: Accelerator) -> Result<Qemu, Monit
         .kill_on_drop(true)
         .spawn()
         .map_err(failed)?;
-    // Each answer has a time limit. A busy host needs longer for all of them, and must not lose its VMs for that.
-    let mut monitor = Monitor::meet(stream).await?;
-    let found = read(&mut monitor).await?;
-    // If QEMU does not exit, it is killed.
-    let _ = monitor.ask(&Quit {}).await;
-    let _ = timeout(limits::ANSWER_TIME, qemu.wait()).await;
-    Ok(found)
+    let asked = async {
+        let mut monitor = Monitor::meet(stream).await?;
+        let found = read(&mut monitor).await?;
+        // Where it does not end by that, it is killed.
+        let _ = monitor.ask(&Quit {}).await;
+        let _ = qemu.wait().await;
+        Ok(found)
+    };
+    let bound = limits::ANSWER_TIME;
+    let what = "capability query";
+    timeout(bound, asked)
+        .await
+        .unwrap_or(Err(MonitorError::Silent { what, bound }))
 }
 
 async fn read(monitor: &mut Monitor) -> Result<Qemu, MonitorError> {
