@@ -227,7 +227,7 @@ impl Document {
             return Err(CheckError::new("service.api_group", reason));
         }
         self.check_role()?;
-        check_listen(&service.listen)?;
+        check_addresses("service.listen", &service.listen, SocketAddr::ip)?;
         check_console(service)?;
         alert::check(&self.alerts)?;
         crate::schedule::check(&self.schedules, &self.iscsi)?;
@@ -257,8 +257,13 @@ impl Document {
 }
 
 /// Each address is told to other machines, so each has to be one of this host's.
-fn check_listen(addresses: &[SocketAddr]) -> Result<(), CheckError> {
-    let refused = |reason: String| Err(CheckError::new("service.listen", reason));
+/// No two addresses may have the same `key`.
+fn check_addresses<K: PartialEq + std::fmt::Display>(
+    path: &str,
+    addresses: &[SocketAddr],
+    key: impl Fn(&SocketAddr) -> K,
+) -> Result<(), CheckError> {
+    let refused = |reason: String| Err(CheckError::new(path, reason));
     if addresses.len() > limits::LISTEN_MAX {
         return refused(format!(
             "at most {} addresses are allowed",
@@ -271,33 +276,16 @@ fn check_listen(addresses: &[SocketAddr]) -> Result<(), CheckError> {
                 "{address} is a wildcard address or has port 0; give one specific address for each network"
             ));
         }
-        let earlier = addresses.iter().take(index);
-        if earlier.into_iter().any(|other| other.ip() == address.ip()) {
-            return refused(format!("{} is listed twice", address.ip()));
+        let own = key(address);
+        if addresses.iter().take(index).any(|other| key(other) == own) {
+            return refused(format!("{own} is listed twice"));
         }
     }
     Ok(())
 }
 
 fn check_console(service: &ServiceSettings) -> Result<(), CheckError> {
-    let addresses = &service.console;
-    let refused = |reason: String| Err(CheckError::new("service.console", reason));
-    if addresses.len() > limits::LISTEN_MAX {
-        return refused(format!(
-            "at most {} addresses are allowed",
-            limits::LISTEN_MAX
-        ));
-    }
-    for (index, address) in addresses.iter().enumerate() {
-        if address.ip().is_unspecified() || address.port() == 0 {
-            return refused(format!(
-                "{address} is a wildcard address or has port 0; give one specific address for each network"
-            ));
-        }
-        if addresses.iter().take(index).any(|other| other == address) {
-            return refused(format!("{address} is listed twice"));
-        }
-    }
+    check_addresses("service.console", &service.console, |address| *address)?;
     let files = [&service.certificate, &service.certificate_key];
     if files
         .iter()

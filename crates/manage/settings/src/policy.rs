@@ -184,7 +184,7 @@ impl Policy {
     }
 }
 
-fn nowhere(path: &str, reason: impl Into<String>) -> Problem {
+pub(crate) fn nowhere(path: &str, reason: impl Into<String>) -> Problem {
     Problem {
         line: 0,
         column: 0,

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::document::Document;
 use crate::limits;
 use crate::parse;
-use crate::policy::Policy;
+use crate::policy::{Policy, nowhere};
 use crate::problem::{Problem, Problems};
 use crate::record::{self, Generation, RecordError};
 use crate::storage::{Files, Storage, open_flags, remove_leftover};
@@ -450,7 +450,7 @@ impl Inner {
                     "the file's header names revision {}",
                     loaded.generation.number
                 );
-                let problems = nowhere(reason).into();
+                let problems = nowhere("", reason).into();
                 Err(GenerationError::Unusable { number, problems })
             }
             Err(Flaw::Document(problems)) => Err(GenerationError::Unusable { number, problems }),
@@ -539,17 +539,8 @@ pub(crate) fn read_record(bytes: &[u8]) -> Result<Loaded, Flaw> {
         }),
         Err(RecordError::Header(problem)) => Err(Flaw::Record(problem)),
         Err(RecordError::Checksum) => Err(Flaw::Record(nowhere(
-            "the checksum does not match the contents".to_owned(),
+            "",
+            "the checksum does not match the contents",
         ))),
-    }
-}
-
-fn nowhere(reason: String) -> Problem {
-    Problem {
-        line: 0,
-        column: 0,
-        path: String::new(),
-        reason,
-        suggestion: None,
     }
 }
