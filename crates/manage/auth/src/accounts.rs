@@ -11,7 +11,7 @@ mod merge;
 use std::collections::BTreeSet;
 
 use api::people::UserRole;
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Secret, problem};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -338,7 +338,7 @@ pub fn check_name(name: &str) -> Result<(), Problem> {
     }
     let most = limits::USER_NAME_BYTES;
     let rule = format!("use 1 to {most} letters, digits, \"-\", \"_\" and \".\"");
-    Err(Problem::new(Code::InvalidRequest, "invalid user name").next(rule))
+    Err(problem!(InvalidRequest, "invalid user name").next(rule))
 }
 
 /// As [`check_name`], for a user or token to create. The error repeats the start of the name.
@@ -363,13 +363,12 @@ fn room(have: usize, most: usize, things: &str) -> Result<(), Problem> {
     if have < most {
         return Ok(());
     }
-    let what = format!("the limit of {have} {things} is reached");
-    Err(Problem::new(Code::Refused, what)
+    Err(problem!(Refused, "the limit of {have} {things} is reached")
         .next("delete unused users or tokens; see `sanctum user list` and `sanctum token list`"))
 }
 
 fn none(kind: &str, name: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("{kind} {name} does not exist"))
+    problem!(NotFound, "{kind} {name} does not exist")
         .next(format!("check the name with `sanctum {kind} list`"))
 }
 

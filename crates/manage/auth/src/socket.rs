@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use rustix::fs::Gid as FsGid;
 
 use crate::limits;
@@ -34,13 +34,11 @@ impl Socket {
     pub fn listen(path: &Path) -> Result<Self, Problem> {
         let path = std::path::absolute(path).map_err(|error| failed(path, &error))?;
         if path.as_os_str().as_bytes().len() > limits::SOCKET_PATH_BYTES_MAX {
-            return Err(Problem::new(
-                Code::InvalidRequest,
-                format!(
-                    "socket path {} is longer than the system limit of {} bytes",
-                    path.display(),
-                    limits::SOCKET_PATH_BYTES_MAX
-                ),
+            return Err(problem!(
+                InvalidRequest,
+                "socket path {} is longer than the system limit of {} bytes",
+                path.display(),
+                limits::SOCKET_PATH_BYTES_MAX
             )
             .next("choose a shorter data directory, or a shorter path with --socket"));
         }
@@ -142,11 +140,10 @@ fn check_free(path: &Path) -> Result<(), Problem> {
         .next("remove the file, or choose another path with --socket"));
     }
     match UnixStream::connect(path) {
-        Ok(_) => Err(Problem::new(
-            Code::InUse,
-            format!("another service is listening on {}", path.display()),
-        )
-        .next("stop that service, or choose another path with --socket")),
+        Ok(_) => Err(
+            problem!(InUse, "another service is listening on {}", path.display())
+                .next("stop that service, or choose another path with --socket"),
+        ),
         // Nobody listens: what an ended service left.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
         Err(error) => Err(failed(path, &error)),
@@ -154,12 +151,9 @@ fn check_free(path: &Path) -> Result<(), Problem> {
 }
 
 fn failed(path: &Path, error: &io::Error) -> Problem {
-    Problem::new(
-        Code::Internal,
-        format!("cannot listen on socket {}", path.display()),
-    )
-    .detail(error.to_string())
-    .next("check that the socket's directory exists and is writable by this user")
+    problem!(Internal, "cannot listen on socket {}", path.display())
+        .detail(error.to_string())
+        .next("check that the socket's directory exists and is writable by this user")
 }
 
 fn no_group(path: &Path, group: Option<Gid>, error: &io::Error) -> Problem {
@@ -167,12 +161,10 @@ fn no_group(path: &Path, group: Option<Gid>, error: &io::Error) -> Problem {
         || "this user's group".to_owned(),
         |gid| format!("group {gid}"),
     );
-    Problem::new(
-        Code::Refused,
-        format!(
-            "cannot change the group of socket {} to {group}",
-            path.display()
-        ),
+    problem!(
+        Refused,
+        "cannot change the group of socket {} to {group}",
+        path.display()
     )
     .detail(error.to_string())
     .next("add the service user to that group, or change service.api_group")

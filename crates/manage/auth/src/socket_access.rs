@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Code, Problem};
+use api::{Problem, problem};
 use parking_lot::Mutex;
 use tasks::blocking;
 use tokio::sync::Semaphore;
@@ -95,11 +95,8 @@ impl SocketAccess {
             return self.give_to(None);
         };
         let group = group_id(name).ok_or_else(|| {
-            Problem::new(
-                Code::Refused,
-                format!("group `{name}` does not exist on this host"),
-            )
-            .next("create the group, or change service.api_group")
+            problem!(Refused, "group `{name}` does not exist on this host")
+                .next("create the group, or change service.api_group")
         })?;
         self.give_to(Some(group))
     }

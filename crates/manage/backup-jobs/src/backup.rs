@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use api::backup::{NewBackup, VmLabels};
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use backup_protocol::{
     BackupJob, BackupReport, Handler, Operation, Outcome, PIECE_SIZE, Plan, Source, pieces_of,
 };
@@ -214,9 +214,8 @@ impl Run<'_> {
             .iscsi
             .device(device)
             .zip(self.job.live(device));
-        let (settings, live) = found.ok_or_else(|| {
-            Problem::new(Code::NotFound, format!("device {device} does not exist"))
-        })?;
+        let (settings, live) =
+            found.ok_or_else(|| problem!(NotFound, "device {device} does not exist"))?;
         let named = self
             .request
             .snapshot

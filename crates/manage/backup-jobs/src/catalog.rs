@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use api::backup::{BackupInfo, PruneBackups, Repository};
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use backup_protocol::{Backup, Outcome};
 use jiff::Timestamp;
 use san_config::schedule::Retention;
@@ -77,11 +77,10 @@ fn by_id<'a>(backups: &'a [BackupInfo], id: &str) -> Result<Option<&'a BackupInf
         .filter(|backup| id.len() >= ID_DIGITS_MIN && backup.id.starts_with(&prefix));
     match (matching.next(), matching.next()) {
         (found, None) => Ok(found),
-        _ => Err(Problem::new(
-            Code::InvalidRequest,
-            format!("several backup IDs start with {id}"),
-        )
-        .next("give the full ID from `sanctum backup list --json`")),
+        _ => Err(
+            problem!(InvalidRequest, "several backup IDs start with {id}")
+                .next("give the full ID from `sanctum backup list --json`"),
+        ),
     }
 }
 
@@ -95,10 +94,8 @@ pub(crate) fn find<'a>(
     naa: Option<&str>,
 ) -> Result<&'a BackupInfo, Problem> {
     if backups.is_empty() {
-        return Err(
-            Problem::new(Code::NotFound, "the repository has no backups")
-                .next("check its location with `sanctum backup repository list`"),
-        );
+        return Err(problem!(NotFound, "the repository has no backups")
+            .next("check its location with `sanctum backup repository list`"));
     }
     if let Some(backup) = by_id(backups, wanted)? {
         return Ok(backup);
@@ -164,11 +161,10 @@ pub fn to_prune(
     let mut ids = HashSet::new();
     for id in &request.backups {
         if backups.iter().any(|backup| backup.device == *id) {
-            return Err(Problem::new(
-                Code::InvalidRequest,
-                format!("{id} is a device, not a backup ID"),
-            )
-            .next("select a device with --device, and give --keep rules"));
+            return Err(
+                problem!(InvalidRequest, "{id} is a device, not a backup ID")
+                    .next("select a device with --device, and give --keep rules"),
+            );
         }
         let backup =
             by_id(&backups, id)?.ok_or_else(|| not_found(format!("no backup has the ID {id}")))?;

@@ -8,7 +8,7 @@ use api::backup::{
     BackupInfo, Location, NewRepository, Repository, RepositorySpace, RepositoryView,
 };
 use api::health::HealthCheck;
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use backup_protocol::{Operation, Outcome, Secret};
 use changes::{Admin, AuditEntry, By};
 use events::Draft;
@@ -135,13 +135,12 @@ impl Jobs {
             }),
         };
         match opened? {
-            Outcome::Opened { created: false, .. } if new.existing == Some(false) => {
-                Err(Problem::new(
-                    Code::InvalidRequest,
-                    format!("{} already holds a repository", new.settings.location),
-                )
-                .next("give another location, or use `sanctum backup repository connect`"))
-            }
+            Outcome::Opened { created: false, .. } if new.existing == Some(false) => Err(problem!(
+                InvalidRequest,
+                "{} already holds a repository",
+                new.settings.location
+            )
+            .next("give another location, or use `sanctum backup repository connect`")),
             Outcome::Opened { created: true, .. } if new.existing.is_none() => {
                 let Repository { name, location, .. } = &new.settings;
                 let what = format!(
@@ -245,11 +244,8 @@ impl Jobs {
                     &worker.repository.location,
                     limits::QUERY_TIME_MAX.as_secs(),
                 );
-                Problem::new(
-                    Code::TimedOut,
-                    format!("no result from {location} within {seconds} s"),
-                )
-                .next("check that the destination is reachable")
+                problem!(TimedOut, "no result from {location} within {seconds} s")
+                    .next("check that the destination is reachable")
             })?
     }
 

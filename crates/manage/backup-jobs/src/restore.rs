@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use api::backup::{BackupInfo, LostRange, RestoreBackup};
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use backup_protocol::{Handler, Operation, Outcome};
 use changes::errors;
 use disk::{FileId, Key};
@@ -58,9 +58,9 @@ impl Job {
                 "save its file with `sanctum backup get-config {} FILE`",
                 backup.short_id()
             );
-            return Err(Problem::new(
-                Code::InvalidRequest,
-                "that is a configuration backup, not a device",
+            return Err(problem!(
+                InvalidRequest,
+                "that is a configuration backup, not a device"
             )
             .next(next));
         }
@@ -206,10 +206,7 @@ impl Job {
             original.map(|device| &device.backing),
         ) {
             (Some(_), Some(_), _) => {
-                return Err(Problem::new(
-                    Code::InvalidRequest,
-                    "give either a path or a pool",
-                ));
+                return Err(problem!(InvalidRequest, "give either a path or a pool"));
             }
             (None, Some(pool), _) | (None, None, Some(Backing::Rbd { pool, .. })) => {
                 let (pool, image) = (pool.clone(), name.to_owned());
@@ -290,9 +287,9 @@ impl Job {
             return Err(unexpected());
         };
         serde_json::from_value(details).map_err(|error| {
-            Problem::new(
-                Code::Refused,
-                format!("invalid device properties in the backup's manifest: {error}"),
+            problem!(
+                Refused,
+                "invalid device properties in the backup's manifest: {error}"
             )
             .next("use the release that made the backup, or restore it with restic")
         })

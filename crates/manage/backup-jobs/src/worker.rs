@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use api::backup::{Location, Repository};
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use backup_protocol::{
     Destination, EXIT_TIMEOUT, ErrorKind, Finding, Flaw, Handler, Operation, Outcome, PROGRAM,
     Plan, Progress, Secret,
@@ -64,7 +64,7 @@ impl Worker {
             admin.step("run the worker").await?;
         }
         let (mut child, socket) = tasks::blocking(spawn).await?.map_err(|error| {
-            Problem::new(Code::Internal, format!("cannot start {PROGRAM}: {error}")).next(format!(
+            problem!(Internal, "cannot start {PROGRAM}: {error}").next(format!(
                 "install {PROGRAM} in the same directory as sanctumd"
             ))
         })?;
@@ -134,11 +134,9 @@ async fn stalled(mut reports: watch::Receiver<bool>) -> Problem {
         }
     }
     let minutes = limits::SILENCE_MAX.as_secs() / 60;
-    Problem::new(
-        Code::TimedOut,
-        format!(
-            "the job stalled: no response from the device or from {PROGRAM} for {minutes} minutes"
-        ),
+    problem!(
+        TimedOut,
+        "the job stalled: no response from the device or from {PROGRAM} for {minutes} minutes"
     )
     .next("check the system log for disk errors, then run the job again")
 }
@@ -292,16 +290,12 @@ impl Handler for Relay<'_> {
 }
 
 pub(crate) fn canceled() -> Problem {
-    Problem::new(Code::Cancelled, "the job was canceled")
+    problem!(Cancelled, "the job was canceled")
 }
 
 /// The error for a result that does not belong to the operation.
 pub(crate) fn unexpected() -> Problem {
-    Problem::new(
-        Code::Internal,
-        format!("{PROGRAM} returned an unexpected result"),
-    )
-    .next(format!(
+    problem!(Internal, "{PROGRAM} returned an unexpected result").next(format!(
         "install the same release of sanctumd and {PROGRAM}, and restart the service"
     ))
 }

@@ -21,7 +21,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use iscsi_target::provision::FileId;
 use rustix::fs::OFlags;
 use rustix::process::geteuid;
@@ -75,14 +75,14 @@ impl DataDir {
         let data = match path.metadata() {
             Ok(data) => data,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(Problem::new(
-                    Code::NotFound,
-                    format!("data directory {} does not exist", path.display()),
-                )
-                .next(format!(
-                    "create it with `sanctum setup --data-dir {}`",
-                    api::quoted(&path)
-                )));
+                return Err(
+                    problem!(NotFound, "data directory {} does not exist", path.display()).next(
+                        format!(
+                            "create it with `sanctum setup --data-dir {}`",
+                            api::quoted(&path)
+                        ),
+                    ),
+                );
             }
             Err(error) => return Err(failed("access", &path, &error)),
         };
@@ -130,12 +130,10 @@ impl DataDir {
             .map_err(|error| failed("open", &path, &error))?;
         match file.try_lock() {
             Ok(()) => Ok(Lock { _file: file }),
-            Err(TryLockError::WouldBlock) => Err(Problem::new(
-                Code::InUse,
-                format!(
-                    "another sanctumd is using data directory {}",
-                    self.0.display()
-                ),
+            Err(TryLockError::WouldBlock) => Err(problem!(
+                InUse,
+                "another sanctumd is using data directory {}",
+                self.0.display()
             )
             .next("stop the other sanctumd, or choose another --data-dir")),
             Err(TryLockError::Error(error)) => Err(failed("lock", &path, &error)),
@@ -306,11 +304,7 @@ fn stranger(owners: &[u32], own: u32) -> Option<u32> {
 }
 
 fn no_directory(path: &Path) -> Problem {
-    Problem::new(
-        Code::Refused,
-        format!("{} is not a directory", path.display()),
-    )
-    .next("choose another --data-dir")
+    problem!(Refused, "{} is not a directory", path.display()).next("choose another --data-dir")
 }
 
 fn private_dir(path: &Path) -> io::Result<()> {
@@ -322,7 +316,7 @@ fn whole(path: &Path) -> Result<PathBuf, Problem> {
 }
 
 fn failed(verb: &str, path: &Path, error: &io::Error) -> Problem {
-    Problem::new(Code::Internal, format!("cannot {verb} {}", path.display()))
+    problem!(Internal, "cannot {verb} {}", path.display())
         .detail(error.to_string())
         .next("check that the directory exists and that this user has access to it")
 }

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::Path;
 
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use iscsi_target::provision::{Fault, ProvisionError};
 use iscsi_target::snapshot::{ErrorKind, SnapshotError};
 use iscsi_target::{Refusal, ServiceError};
@@ -89,7 +89,7 @@ pub fn ceph(error: ceph::Error) -> Problem {
 
 /// The host has no Ceph settings.
 pub fn no_ceph() -> Problem {
-    Problem::new(Code::NotFound, "this host does not use Ceph")
+    problem!(NotFound, "this host does not use Ceph")
         .next("run `sanctum device create rbd`, `sanctum gateway create` or `sanctum gateway join`")
 }
 
@@ -198,11 +198,8 @@ pub fn provision(error: &ProvisionError) -> Problem {
 
 /// Settings that would be wrong; each line is a place and a reason.
 pub fn settings_refused(lines: &[String]) -> Problem {
-    let mut problem = Problem::new(
-        Code::InvalidSettings,
-        "invalid settings; nothing was changed",
-    )
-    .next("correct the listed settings and try again");
+    let mut problem = problem!(InvalidSettings, "invalid settings; nothing was changed")
+        .next("correct the listed settings and try again");
     problem.details.extend_from_slice(lines);
     problem
 }
@@ -281,7 +278,7 @@ pub fn generation(error: &GenerationError) -> Problem {
         GenerationError::Unknown { .. } => Problem::new(Code::NotFound, error.to_string())
             .next("list the revisions with `sanctum settings history`"),
         GenerationError::Unusable { number, problems } => {
-            let mut problem = Problem::new(Code::Refused, format!("revision {number} is damaged"))
+            let mut problem = problem!(Refused, "revision {number} is damaged")
                 .next("choose another revision from `sanctum settings history`");
             problem.details = places(problems);
             problem
@@ -414,24 +411,20 @@ pub fn load(error: &LoadError, data_dir: &Path) -> Problem {
         LoadError::Absent { .. } => Problem::new(Code::NotFound, error.to_string()).next(format!(
             "create the settings with `sanctum setup --data-dir {dir}`"
         )),
-        LoadError::Missing { path, restorable } => Problem::new(
-            Code::InvalidSettings,
-            format!("{} is missing", path.display()),
-        )
-        .next(back(restorable.as_deref())),
+        LoadError::Missing { path, restorable } => {
+            problem!(InvalidSettings, "{} is missing", path.display())
+                .next(back(restorable.as_deref()))
+        }
         LoadError::Unusable {
             path,
             problems,
             restorable,
         } => {
-            let mut problem = Problem::new(
-                Code::InvalidSettings,
-                format!("{} is invalid", path.display()),
-            )
-            .next(format!(
-                "correct the file and run `sanctumd adopt --data-dir {dir}`, or {}",
-                back(restorable.as_deref())
-            ));
+            let mut problem =
+                problem!(InvalidSettings, "{} is invalid", path.display()).next(format!(
+                    "correct the file and run `sanctumd adopt --data-dir {dir}`, or {}",
+                    back(restorable.as_deref())
+                ));
             problem.details = places(problems);
             problem
         }

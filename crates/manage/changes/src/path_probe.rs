@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use parking_lot::Mutex;
 
 use crate::limits;
@@ -112,14 +112,13 @@ impl PathProbe {
             return Err(silent(path));
         }
         if state.looks.len() >= limits::PATHS_MAX {
-            let what = format!(
+            return Err(problem!(
+                Busy,
                 "cannot access {}: {} earlier disk accesses have not completed",
                 path.display(),
                 state.looks.len()
-            );
-            return Err(Problem::new(Code::Busy, what).next(
-                "check the system log for disk errors, and try again when the disks respond",
-            ));
+            )
+            .next("check the system log for disk errors, and try again when the disks respond"));
         }
         state.last += 1;
         let number = state.last;
@@ -157,12 +156,12 @@ fn ended(path: &Path) -> Problem {
 }
 
 fn silent(path: &Path) -> Problem {
-    let what = format!(
+    problem!(
+        TimedOut,
         "cannot access {}: its disk is not responding",
         path.display()
-    );
-    Problem::new(Code::TimedOut, what)
-        .next("check the system log for disk errors; nothing was changed")
+    )
+    .next("check the system log for disk errors; nothing was changed")
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::cluster::{ProcessReport, ProcessStep};
 use api::creation::Creation;
-use api::{Code, Problem, Result};
+use api::{Problem, Result, problem};
 use cluster_ops::{ClusterHost, Progress, Step};
 use parking_lot::Mutex;
 
@@ -18,13 +18,12 @@ impl Tracker {
     pub fn begin(&self, name: &str) -> Result<Progress> {
         let mut latest = self.0.lock();
         if latest.current_step.is_some() {
-            let what = format!(
+            return Err(problem!(
+                Refused,
                 "cluster {} is already being created on this host",
                 latest.name
-            );
-            return Err(
-                Problem::new(Code::Refused, what).next("wait, then check `sanctum cluster status`")
-            );
+            )
+            .next("wait, then check `sanctum cluster status`"));
         }
         *latest = Creation {
             name: name.to_owned(),

@@ -6,7 +6,7 @@
 use api::operations::Found;
 use api::people::{GUARD_PROTOCOL, UserRole};
 use api::site::{FORWARD, forwarded_headers};
-use api::{Code, Problem, Result, problem};
+use api::{Result, problem};
 use auth::{Caller, Credential};
 use axum::Router;
 use axum::body::Body;
@@ -264,9 +264,7 @@ pub(crate) async fn admit(
     if request.method() != Method::GET
         && matches!(asked(request), Found::Operation(operation) if operation.least.is_none())
     {
-        return Err(
-            Problem::new(Code::Forbidden, "sign-ins are not forwarded").next("sign in at the node")
-        );
+        return Err(problem!(Forbidden, "sign-ins are not forwarded").next("sign in at the node"));
     }
     let User { name, role } = user(request.headers())
         .ok_or_else(|| problem!(InvalidRequest, "the forwarded request names no user"))?;

@@ -87,15 +87,14 @@ fn free_space(file: &File) -> Result<u64> {
 }
 
 fn no_space(upload: &Upload, free: u64) -> Problem {
-    let what = format!(
+    problem!(
+        NoSpace,
         "cannot upload {} ({}): this node has only {} free for uploads",
         upload.name,
         show(upload.size),
         show(free)
-    );
-    Problem::new(Code::NoSpace, what).next(
-        "free space on the node, or mount the file's storage on a node and run the command there",
     )
+    .next("free space on the node, or mount the file's storage on a node and run the command there")
 }
 
 impl Uploads {

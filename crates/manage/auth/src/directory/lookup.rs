@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::{Code, Problem};
+use api::{Problem, problem};
 use jiff::Timestamp;
 use ldap3::{Scope, ldap_escape};
 
@@ -210,14 +210,13 @@ impl Connection<'_> {
         let base = self.directory.base_dn();
         match ids.as_slice() {
             [id] => Ok(id.clone()),
-            [] => Err(Problem::new(
-                Code::NotFound,
-                format!("{noun} {group:?} does not exist in {base}"),
-            )
-            .next("check the group's name and the base DN")),
-            _ => Err(Problem::new(
-                Code::InvalidRequest,
-                format!("several groups in {base} are named {group:?}"),
+            [] => Err(
+                problem!(NotFound, "{noun} {group:?} does not exist in {base}")
+                    .next("check the group's name and the base DN"),
+            ),
+            _ => Err(problem!(
+                InvalidRequest,
+                "several groups in {base} are named {group:?}"
             )
             .next("give the group's DN")),
         }

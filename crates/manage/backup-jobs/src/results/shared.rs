@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::health::{HealthCheck, HealthStatus};
-use api::{Code, Problem};
+use api::{Problem, problem};
 use changes::Admin;
 use changes::shared::membership;
 use san_config::Config;
@@ -240,11 +240,10 @@ impl Results {
             {
                 // Findings in another repository say nothing about this one.
                 None | Some(Skipped::OtherRepository) => Ok(()),
-                Some(_) => Err(Problem::new(
-                    Code::Refused,
-                    "the group's record may be of another location",
-                )
-                .next("check `sanctum health`, then try again")),
+                Some(_) => Err(
+                    problem!(Refused, "the group's record may be of another location")
+                        .next("check `sanctum health`, then try again"),
+                ),
             }
         };
         let what = "old backups are kept because the findings of the other gateways are unknown";

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use boxed::BoxFuture;
 use tasks::blocking;
 use tokio::sync::OwnedMutexGuard;
@@ -37,7 +37,7 @@ impl Admin {
     #[boxed::future]
     async fn turn(&self) -> Result<OwnedMutexGuard<()>, Problem> {
         let _waiting = self.0.waiting.try_acquire().map_err(|_| {
-            Problem::new(Code::Busy, "too many settings changes are queued").next(
+            problem!(Busy, "too many settings changes are queued").next(
                 "try again later; if the error persists, check the system log for disk errors",
             )
         })?;
@@ -102,12 +102,10 @@ impl Admin {
         };
         match timeout(bound, looked).await {
             Ok(looked) => looked,
-            Err(_) => Err(Problem::new(
-                Code::TimedOut,
-                format!(
-                    "the disk of the data directory did not respond within {} s",
-                    bound.as_secs()
-                ),
+            Err(_) => Err(problem!(
+                TimedOut,
+                "the disk of the data directory did not respond within {} s",
+                bound.as_secs()
             )
             .next("check the system log for disk errors; nothing was changed")),
         }
@@ -186,8 +184,8 @@ impl Default for StopBounds {
 }
 
 fn not_stopped(what: &str, bound: Duration) -> Problem {
-    let text = format!("{what} did not stop within {} s", bound.as_secs());
-    Problem::new(Code::TimedOut, text).next("check the system log for disk errors")
+    problem!(TimedOut, "{what} did not stop within {} s", bound.as_secs())
+        .next("check the system log for disk errors")
 }
 
 #[cfg(test)]

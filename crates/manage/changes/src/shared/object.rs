@@ -18,7 +18,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Secret, problem};
 use iscsi_target::secret_check;
 use jiff::Timestamp;
 use san_config::Ceph;
@@ -395,9 +395,9 @@ impl Object {
     }
 
     pub(crate) fn contended() -> Problem {
-        Problem::new(
-            Code::GenerationConflict,
-            "other gateways keep changing the group's state",
+        problem!(
+            GenerationConflict,
+            "other gateways keep changing the group's state"
         )
         .next("try again")
     }
@@ -411,13 +411,12 @@ fn seal(
 ) -> Result<(), Problem> {
     let data = Zeroizing::new(serde_json::to_vec(value).map_err(|error| tasks::internal(&error))?);
     if data.len() > limits::SHARED_BYTES_MAX {
-        let what = format!(
+        return Err(problem!(
+            TooLarge,
             "the shared settings would exceed the limit of {} MiB",
             limits::SHARED_BYTES_MAX >> 20
-        );
-        return Err(
-            Problem::new(Code::TooLarge, what).next("use fewer access rules on shared targets")
-        );
+        )
+        .next("use fewer access rules on shared targets"));
     }
     changes.insert(key.to_owned(), cipher.seal(key, &data)?);
     Ok(())
@@ -430,9 +429,9 @@ fn unseal<T: DeserializeOwned>(
     key: &str,
 ) -> Result<Option<T>, Problem> {
     let too_new = || {
-        Problem::new(
-            Code::Refused,
-            "the shared settings were written by a newer release",
+        problem!(
+            Refused,
+            "the shared settings were written by a newer release"
         )
         .next("upgrade this host")
     };

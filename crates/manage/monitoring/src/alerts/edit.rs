@@ -1,7 +1,7 @@
 //! Applies API requests to a set of alerts. After an error, the caller discards the set.
 
 use api::alerts::{AlertChange, AlertType, NewAlert, SmtpTls, SyslogTransport};
-use api::{Code, Problem, Secret};
+use api::{Problem, Secret, problem};
 use lettre::message::Mailbox;
 use settings::{
     ALERT_SECRET_PREFIX, Alert, Mail, MailTls, Severity, Syslog, SyslogProtocol, Webhook,
@@ -70,7 +70,7 @@ impl RuleSet {
 
     fn index(&self, name: &str) -> Result<usize, Problem> {
         let index = self.alerts.iter().rposition(|alert| alert.name == name);
-        index.ok_or_else(|| Problem::new(Code::NotFound, format!("alert {name} does not exist")))
+        index.ok_or_else(|| problem!(NotFound, "alert {name} does not exist"))
     }
 
     fn drop_unused_secrets(&mut self) {
@@ -84,11 +84,8 @@ impl RuleSet {
 }
 
 fn invalid(name: &str, reason: &str) -> Problem {
-    Problem::new(
-        Code::InvalidRequest,
-        format!("cannot save alert {name:?}: {reason}"),
-    )
-    .next("correct the setting and try again; `sanctum alert create --help` has examples")
+    problem!(InvalidRequest, "cannot save alert {name:?}: {reason}")
+        .next("correct the setting and try again; `sanctum alert create --help` has examples")
 }
 
 /// Stores the secret of a field, and returns the secret's name.

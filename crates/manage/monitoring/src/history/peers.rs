@@ -1,7 +1,7 @@
 //! Collects a VM's history from all nodes.
 
 use api::history::{UsageHistory, UsagePoint, UsageRange};
-use api::{Code, Problem};
+use api::{Problem, problem};
 use boxed::JoinSet;
 use cluster::model::Life;
 use node::links::Place;
@@ -48,8 +48,7 @@ pub async fn of_vm(
         Some((uuid, peers.collect::<Vec<_>>()))
     });
     let (uuid, peers) = found.ok_or_else(|| {
-        Problem::new(Code::NotFound, format!("VM {name} does not exist"))
-            .next("check the name with `sanctum vm list`")
+        problem!(NotFound, "VM {name} does not exist").next("check the name with `sanctum vm list`")
     })?;
     let mut history = store.of_local_vm(&uuid, range);
     let query = PeerQuery { uuid, range };

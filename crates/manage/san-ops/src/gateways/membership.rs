@@ -21,12 +21,11 @@ pub async fn create(admin: Admin, by: By, new: NewGatewayGroup) -> Result<Applie
     let mut access = Access::resolve(&admin, &new.ceph, new.pool.as_deref().unwrap_or("rbd"))?;
     let pool = &access.settings.pool;
     if new.pool.is_some_and(|wanted| wanted != *pool) {
-        let what = format!(
+        return Err(problem!(
+            Refused,
             "cannot change the pool: this host already keeps its gateway state in pool {pool}"
-        );
-        return Err(
-            Problem::new(Code::Refused, what).next("omit --pool; RBD devices can be in any pool")
-        );
+        )
+        .next("omit --pool; RBD devices can be in any pool"));
     }
     access.settings.name = new.name.unwrap_or(access.settings.name);
     set_addresses(&mut access, new.addresses)?;
