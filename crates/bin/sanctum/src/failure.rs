@@ -61,6 +61,14 @@ impl Failure {
         }
     }
 
+    /// Exits with code 1, regardless of the problem's code.
+    pub(crate) const fn failed(problem: Problem) -> Self {
+        Self {
+            problem,
+            exit: Exit::Failed,
+        }
+    }
+
     /// Ends the process with `code` and no error message.
     pub(crate) fn status(code: u8) -> Self {
         Self {
@@ -71,12 +79,11 @@ impl Failure {
 
     /// A file, terminal or pipe of this side failed.
     pub(crate) fn local(what: impl Into<String>, error: &io::Error) -> Self {
-        Self {
-            problem: Problem::new(Code::Internal, what)
+        Self::failed(
+            Problem::new(Code::Internal, what)
                 .detail(error.to_string())
                 .next(remedy(error.kind())),
-            exit: Exit::Failed,
-        }
+        )
     }
 
     /// The failure as it goes to standard error.

@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use api::{Client, Code, Fingerprint, KnownBy, Problem, Secret};
+use api::{Client, Code, Fingerprint, KnownBy, Problem, Secret, problem};
 use atomic_file::AtomicFile;
 use serde::{Deserialize, Serialize};
 
@@ -65,14 +65,13 @@ impl Known {
             (Some(key), _) => KnownBy::AnyKey([&[*key], &self.other_nodes[..]].concat()),
             (None, Some(file)) => KnownBy::Authorities(file.clone()),
             (None, None) => {
-                let what = format!(
+                return Err(problem!(
+                    Refused,
                     "cannot verify host {}: no fingerprint or CA file is stored",
                     self.address
-                );
-                let problem = Problem::new(Code::Refused, what);
-                return Err(problem
-                    .next("add the host again with `sanctum host add`")
-                    .into());
+                )
+                .next("add the host again with `sanctum host add`")
+                .into());
             }
         };
         Ok(Client::remote(
@@ -163,8 +162,7 @@ impl Hosts {
     /// One by its name.
     pub(crate) fn named(&self, name: &str) -> Result<&Known, Failure> {
         self.all.get(name).ok_or_else(|| {
-            let problem = Problem::new(Code::NotFound, format!("unknown host {name}"));
-            problem
+            problem!(NotFound, "unknown host {name}")
                 .next("list hosts with `sanctum host list`, or add one with `sanctum host add`")
                 .into()
         })
@@ -212,11 +210,11 @@ impl Hosts {
             return Ok(());
         }
         let other = if as_group { "host" } else { "group" };
-        let problem = Problem::new(
-            Code::AlreadyExists,
-            format!("a {other} named {name} already exists"),
-        );
-        Err(problem.next("choose another name").into())
+        Err(
+            problem!(AlreadyExists, "a {other} named {name} already exists")
+                .next("choose another name")
+                .into(),
+        )
     }
 }
 

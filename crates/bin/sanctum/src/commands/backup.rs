@@ -10,7 +10,7 @@ use api::backup::{
     VerifyBackups,
 };
 use api::view::Task;
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use clap::{Args, Subcommand};
 use user_text::shell;
 
@@ -250,11 +250,9 @@ async fn get_config(
 ) -> Result<(), Failure> {
     let shown = file.display();
     if file.exists() {
-        return Err(
-            Problem::new(Code::AlreadyExists, format!("{shown} already exists"))
-                .next("choose another file name")
-                .into(),
-        );
+        return Err(problem!(AlreadyExists, "{shown} already exists")
+            .next("choose another file name")
+            .into());
     }
     let repository = repository.name(context).await?;
     let text = progress::waiting(
@@ -291,11 +289,9 @@ impl RepositoryArg {
     async fn name(self, context: &Context) -> Result<String, Failure> {
         match &names(context, self.repository).await?[..] {
             [name] => Ok(name.clone()),
-            [] => Err(
-                Problem::new(Code::NotFound, "this host has no backup repository")
-                    .next("add one with `sanctum backup repository create`")
-                    .into(),
-            ),
+            [] => Err(problem!(NotFound, "this host has no backup repository")
+                .next("add one with `sanctum backup repository create`")
+                .into()),
             names => Err(Failure::usage(
                 format!(
                     "this host has several backup repositories: {}",
@@ -456,11 +452,8 @@ async fn describe_replacement(
                 .find(|it| it.id.starts_with(&wanted.to_ascii_lowercase()))
         })
         .ok_or_else(|| {
-            Problem::new(
-                Code::NotFound,
-                format!("no backup has the ID or device name {wanted}"),
-            )
-            .next("see `sanctum backup list`")
+            problem!(NotFound, "no backup has the ID or device name {wanted}")
+                .next("see `sanctum backup list`")
         })?;
     Ok(output::plain(&format!(
         "This replaces the data of device {} with backup {} of {} on {} from {} ({}). No image is deleted.",

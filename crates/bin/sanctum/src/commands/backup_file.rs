@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use api::recovery::NewConfigBackup;
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Secret, problem};
 use atomic_file::AtomicFile;
 use clap::Args;
 use serde::de::IgnoredAny;
@@ -114,13 +114,12 @@ impl BackupFile {
         }
         let (shown, noun, name) = (self.file.display(), scope.noun(), &backup.name);
         if !self.may_replace(&backup.text) {
-            let what = format!(
+            return Err(problem!(
+                AlreadyExists,
                 "{shown} already exists and is not a backup of this installation of {noun} {name}"
-            );
-            let problem = Problem::new(Code::AlreadyExists, what);
-            return Err(problem
-                .next("choose another file name, or move the file away")
-                .into());
+            )
+            .next("choose another file name, or move the file away")
+            .into());
         }
         // A symbolic link keeps pointing to the backup.
         let path = self
@@ -157,9 +156,8 @@ impl BackupFile {
             ));
         }
         let shown = self.file.display();
-        let unusable = |error: BackupError| {
-            Problem::new(Code::Refused, format!("{shown}: {error}")).next(error.next_step())
-        };
+        let unusable =
+            |error: BackupError| problem!(Refused, "{shown}: {error}").next(error.next_step());
         let text = self.text()?;
         let backup = Backup::parse(&text).map_err(unusable)?;
         let passphrase = self.passphrase(false)?;

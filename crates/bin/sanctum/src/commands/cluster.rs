@@ -21,7 +21,7 @@ mod validate;
 pub(crate) mod vm;
 
 use api::cluster::{Admit, ForceQuorum, Forget, Removal, Sensitivity};
-use api::{Code, Problem, Secret};
+use api::{Secret, problem};
 use clap::{Subcommand, ValueEnum};
 use ipnet::IpNet;
 
@@ -312,14 +312,13 @@ impl Witness {
 async fn force_quorum(context: &Context, consent: Consent) -> Result<(), Failure> {
     let view = context.client.cluster().await?;
     if view.quorum {
-        let what = format!(
+        return Err(problem!(
+            Refused,
             "cannot force quorum: cluster {} already has quorum",
             view.name
-        );
-        let problem = Problem::new(Code::Refused, what);
-        return Err(problem
-            .next("check the cluster with `sanctum cluster status`")
-            .into());
+        )
+        .next("check the cluster with `sanctum cluster status`")
+        .into());
     }
     let silent = view.voters.iter().filter(|voter| voter.silent.is_some());
     let silent: Vec<String> = silent.map(|voter| voter.name.clone()).collect();

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use api::sign_in::{DirectoryChange, DirectoryKind, DirectorySettings, DirectoryTest, GroupRole};
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Secret, problem};
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::Context;
@@ -226,8 +226,7 @@ async fn map(context: &Context, group: String, role: Option<Role>) -> Result<(),
         }
         None if settings.groups.len() < before => format!("group {group} is no longer mapped"),
         None => {
-            let problem = Problem::new(Code::NotFound, format!("group {group} is not mapped"));
-            return Err(problem
+            return Err(problem!(NotFound, "group {group} is not mapped")
                 .next("list the groups with `sanctum directory show`")
                 .into());
         }

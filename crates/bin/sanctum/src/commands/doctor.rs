@@ -11,12 +11,12 @@ use ::doctor::rules::CHECKS;
 use ::doctor::wishes::{Network, Peer};
 use ::doctor::{Report, Role, Roots, Style, Wishes, gather};
 use api::config::{Backing, Device};
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use clap::Args;
 use san_config::Config;
 use serde::Serialize;
 
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::output::{self, Format, Output};
 use crate::unit::Unit;
 use crate::{limits, prompt, size};
@@ -321,14 +321,10 @@ fn outcome(report: &Report) -> Result<(), Failure> {
         return Ok(());
     }
     let count = report.counts.get("failure").copied().unwrap_or(0);
-    let what = format!("{} failed", super::count(count, "check"));
-    let problem = Problem::new(Code::Refused, what);
-    Err(Failure {
-        problem: problem.next(
-            "follow the `fix` line of each failed check, or add --fix to apply the automatic fixes",
-        ),
-        exit: Exit::Failed,
-    })
+    let problem = problem!(Refused, "{} failed", super::count(count, "check"));
+    Err(Failure::failed(problem.next(
+        "follow the `fix` line of each failed check, or add --fix to apply the automatic fixes",
+    )))
 }
 
 #[expect(
@@ -336,11 +332,10 @@ fn outcome(report: &Report) -> Result<(), Failure> {
     reason = "it is what map_err hands over"
 )]
 fn unplanned(error: PlanError) -> Failure {
-    Failure {
-        problem: Problem::new(Code::Refused, error.to_string())
+    Failure::failed(
+        Problem::new(Code::Refused, error.to_string())
             .next("resolve this problem and run the command again; nothing was changed"),
-        exit: Exit::Failed,
-    }
+    )
 }
 
 /// Steps that failed, the first of them first.
@@ -354,12 +349,9 @@ pub(crate) fn not_done(applied: &Applied) -> Result<(), Failure> {
     for failed in failures.take(limits::UNDO_LINES_MAX) {
         problem = problem.detail(format!("{}: {}", failed.what, failed.why));
     }
-    Err(Failure {
-        problem: problem.next(
-            "resolve the cause and run the command again; completed changes are not repeated",
-        ),
-        exit: Exit::Failed,
-    })
+    Err(Failure::failed(problem.next(
+        "resolve the cause and run the command again; completed changes are not repeated",
+    )))
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use api::config::{Drain, Portal};
+use api::problem;
 use api::request::PortalChange;
 use api::view::PortalView;
-use api::{Code, Problem};
 use clap::{ArgAction, Subcommand};
 
 pub(crate) use user_text::address::socket as address_or;
@@ -335,8 +335,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
 async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     let portals = context.client.portals().await?;
     let Some(view) = portals.iter().find(|view| view.portal.name == name) else {
-        let problem = Problem::new(Code::NotFound, format!("portal {name} does not exist"));
-        return Err(problem
+        return Err(problem!(NotFound, "portal {name} does not exist")
             .next("list portals with `sanctum portal list`")
             .into());
     };

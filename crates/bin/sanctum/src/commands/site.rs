@@ -10,7 +10,7 @@ use api::cluster::Removal;
 use api::request::EventQuery;
 use api::site::{NewSite, NewSiteHosts, SiteService};
 use api::view::ServiceRole;
-use api::{Client, Code, Problem, Secret};
+use api::{Client, Secret, problem};
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
 
@@ -207,11 +207,9 @@ async fn status(context: &Context) -> Result<(), Failure> {
             ));
         }
         (None, None) => {
-            return Err(
-                Problem::new(Code::NotFound, "this host is not part of a site")
-                    .next("create one with `sanctum site create`")
-                    .into(),
-            );
+            return Err(problem!(NotFound, "this host is not part of a site")
+                .next("create one with `sanctum site create`")
+                .into());
         }
     };
     let table = output::table(

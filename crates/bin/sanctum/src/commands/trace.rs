@@ -368,11 +368,7 @@ fn told(summary: &Summary) -> String {
             .iter()
             .map(|(name, count)| format!("{count} {name}"))
             .collect();
-        if parts.is_empty() {
-            "none".to_owned()
-        } else {
-            parts.join(", ")
-        }
+        super::listed(&parts, "none")
     };
     let mut fields = vec![
         (

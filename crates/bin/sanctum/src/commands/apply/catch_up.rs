@@ -1,13 +1,13 @@
 //! `sanctum apply --status` and `--retry`: hosts that missed a policy change.
 
-use api::{Client, Code, Problem};
+use api::{Client, Code, Problem, problem};
 use futures_util::stream::{self, StreamExt as _};
 use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::cli::Context;
 use crate::commands::count;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::hosts::Hosts;
 use crate::hosts::behind::{self, Missed};
 use crate::limits;
@@ -60,8 +60,7 @@ pub(super) async fn run(context: &Context, to: &[String], retry: bool) -> Result
     if still_behind.is_empty() {
         return Ok(());
     }
-    let what = format!("{} behind", count(still_behind.len(), "host"));
-    let mut problem = Problem::new(Code::Refused, what)
+    let mut problem = problem!(Refused, "{} behind", count(still_behind.len(), "host"))
         .next("when the hosts are reachable, run `sanctum apply --retry`");
     for row in still_behind {
         let lines = row
@@ -70,10 +69,7 @@ pub(super) async fn run(context: &Context, to: &[String], retry: bool) -> Result
             .flat_map(|problem| super::failure_lines(row.host, problem));
         problem.details.extend(lines);
     }
-    Err(Failure {
-        problem,
-        exit: Exit::Failed,
-    })
+    Err(Failure::failed(problem))
 }
 
 async fn check<'a>(context: &Context, host: &'a str, missed: &'a Missed, retry: bool) -> Row<'a> {

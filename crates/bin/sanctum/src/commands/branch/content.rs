@@ -10,7 +10,7 @@ use api::branch::{
     BranchChange, Config, Content, HOSTED_PORT, HOSTED_TLS_PORT, Hashed, NewContent, NewVisitor,
     Publish, Published,
 };
-use api::{Code, Problem};
+use api::problem;
 use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
@@ -131,11 +131,12 @@ pub(crate) struct Serve {
     smb: share::ShareOptions,
 }
 
-fn http(text: &str) -> Result<SocketAddr, String> {
+/// Parses a listen address of a content server or a hosted cache.
+pub(super) fn http(text: &str) -> Result<SocketAddr, String> {
     place(text, HOSTED_PORT)
 }
 
-fn https(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn https(text: &str) -> Result<SocketAddr, String> {
     place(text, HOSTED_TLS_PORT)
 }
 
@@ -150,16 +151,6 @@ pub(super) fn place(text: &str, usual: u16) -> Result<SocketAddr, String> {
 
 pub(super) const fn everywhere(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)
-}
-
-/// As addresses of a hosted cache are written, too.
-pub(super) fn listens(text: &str) -> Result<SocketAddr, String> {
-    http(text)
-}
-
-/// See [`listens`].
-pub(super) fn listens_tls(text: &str) -> Result<SocketAddr, String> {
-    https(text)
 }
 
 fn is_url(text: &str) -> bool {
@@ -195,12 +186,9 @@ fn find<'a>(settings: &'a Config, name: &str) -> Result<&'a Content, Failure> {
                 .is_some_and(|share| share.is_named(name))
     };
     settings.contents.iter().find(matches).ok_or_else(|| {
-        Problem::new(
-            Code::NotFound,
-            format!("no content has the path or share name {name}"),
-        )
-        .next("list the content with `sanctum branch content list`")
-        .into()
+        problem!(NotFound, "no content has the path or share name {name}")
+            .next("list the content with `sanctum branch content list`")
+            .into()
     })
 }
 

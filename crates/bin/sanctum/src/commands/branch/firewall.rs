@@ -7,12 +7,12 @@ use ::doctor::rules::CHECKS;
 use ::doctor::wishes::Network;
 use ::doctor::{Report, Role, Roots, Style, Wishes, gather};
 use api::branch::{Listens, Purpose};
-use api::{Code, Problem};
+use api::problem;
 use clap::Args;
 
 use crate::cli::Context;
 use crate::commands::doctor::{mend, not_done};
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::output::{self, Format};
 
 #[derive(Args, Debug)]
@@ -105,15 +105,9 @@ fn outcome(report: &Report) -> Result<(), Failure> {
     if !report.fails() {
         return Ok(());
     }
-    let problem = Problem::new(
-        Code::Refused,
-        "this host's firewall blocks branch cache traffic",
-    )
-    .next("add the listed rules, or run `sanctum branch firewall --open`");
-    Err(Failure {
-        problem,
-        exit: Exit::Failed,
-    })
+    let problem = problem!(Refused, "this host's firewall blocks branch cache traffic")
+        .next("add the listed rules, or run `sanctum branch firewall --open`");
+    Err(Failure::failed(problem))
 }
 
 #[cfg(test)]

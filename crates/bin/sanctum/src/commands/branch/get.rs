@@ -468,10 +468,7 @@ fn sources(from: &Figures) -> String {
     let parts: Vec<String> = parts
         .map(|(bytes, from)| format!("{} from {from}", size::show(*bytes)))
         .collect();
-    match parts.is_empty() {
-        true => "no data transferred".to_owned(),
-        false => parts.join(", "),
-    }
+    crate::commands::listed(&parts, "no data transferred")
 }
 
 #[cfg(test)]

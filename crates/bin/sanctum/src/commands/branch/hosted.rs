@@ -6,7 +6,7 @@ use api::branch::{BranchChange, HOSTED_PORT, HOSTED_TLS_PORT, Hosted};
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
 
-use super::content::{everywhere, listens, listens_tls};
+use super::content::{everywhere, http, https};
 use super::edit;
 use crate::cli::Context;
 use crate::commands::listed;
@@ -30,10 +30,10 @@ pub(crate) enum Command {
 #[derive(Args, Debug)]
 pub(crate) struct Enable {
     /// Listen for HTTP on ADDRESS (port 80), PORT or ADDRESS:PORT; repeatable
-    #[arg(long, alias = "at", value_name = "ADDRESS", value_parser = listens)]
+    #[arg(long, alias = "at", value_name = "ADDRESS", value_parser = http)]
     listen: Vec<SocketAddr>,
     /// Listen for version 1 (Windows 7) offers over TLS on ADDRESS (port 443), PORT or ADDRESS:PORT; repeatable
-    #[arg(long, alias = "tls-at", value_name = "ADDRESS", value_parser = listens_tls)]
+    #[arg(long, alias = "tls-at", value_name = "ADDRESS", value_parser = https)]
     listen_tls: Vec<SocketAddr>,
     /// Allow clients only from this network, such as 10.1.0.0/16; repeatable (default: the current networks, or all)
     #[arg(long = "network", value_name = "NETWORK", value_parser = user_text::address::network)]

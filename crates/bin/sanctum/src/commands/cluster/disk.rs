@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use api::cluster::{ClusterDiskView, NewDisk};
 use api::cluster_pools::{NewPoolDisk, PoolDiskSize};
 use api::maintenance::DiskDevice;
-use api::{Code, Problem, Secret};
+use api::{Secret, problem};
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::process;
@@ -133,8 +133,7 @@ impl Command {
                 let disks = client.cluster().await?.disks;
                 let found = disks.into_iter().find(|disk| disk.name == name);
                 let disk = found.ok_or_else(|| {
-                    let what = format!("cluster disk {name} does not exist");
-                    Problem::new(Code::NotFound, what)
+                    problem!(NotFound, "cluster disk {name} does not exist")
                         .next("list the disks with `sanctum cluster disk list`")
                 })?;
                 show(context, disk).await

@@ -3,7 +3,7 @@
 use api::cluster::{ProcessReport, ProcessStep};
 use api::{Code, Problem};
 
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::output::{self, Format, Output};
 
 /// Tells all steps, then that it is done, or which step failed.
@@ -50,10 +50,7 @@ fn failed(report: &ProcessReport, step: &ProcessStep) -> Failure {
     if !step.detail.is_empty() {
         problem = problem.detail(step.detail.clone());
     }
-    Failure {
-        problem: problem.next(report.next_steps.join("; ")),
-        exit: Exit::Failed,
-    }
+    Failure::failed(problem.next(report.next_steps.join("; ")))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use api::cluster::{
     ClusterView, FailResource, MoveRole, Reached, ResourceView, RoleText, RoleView,
 };
 use api::maintenance::ResourceOutput;
-use api::{Code, Problem};
+use api::problem;
 use clap::{Args, Subcommand};
 
 use super::status::{Mood, state_word};
@@ -189,8 +189,7 @@ impl Command {
 pub(super) fn find(view: ClusterView, name: &str) -> Result<RoleView, Failure> {
     let found = view.roles.into_iter().find(|role| role.name == name);
     found.ok_or_else(|| {
-        let problem = Problem::new(Code::NotFound, format!("role {name} does not exist"));
-        problem
+        problem!(NotFound, "role {name} does not exist")
             .next("list the roles with `sanctum cluster role list`")
             .into()
     })

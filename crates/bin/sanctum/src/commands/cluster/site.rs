@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::cluster::{ClusterView, Reached, RoleView};
 use api::maintenance::CORE_ROLE;
-use api::{ClientError, Code, Problem};
+use api::{ClientError, Code, Problem, problem};
 use clap::Args;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -160,7 +160,7 @@ async fn poll(
 async fn bounded<T>(deadline: Instant, request: impl Future<Output = T>) -> Result<T, Failure> {
     let response = timeout_at(deadline + limits::SITE_RESPONSE_TIME, request).await;
     response.map_err(|_| Failure {
-        problem: Problem::new(Code::TimedOut, "the service did not respond in time")
+        problem: problem!(TimedOut, "the service did not respond in time")
             .next("check `sanctum cluster status` on another node"),
         exit: Exit::Unreachable,
     })
@@ -214,12 +214,9 @@ fn accepted(context: &Context, view: &ClusterView) -> Result<(), Failure> {
 }
 
 fn reversed(verb: &str) -> Failure {
-    Problem::new(
-        Code::Refused,
-        format!("another command has {verb} the cluster meanwhile"),
-    )
-    .next("find the user with `sanctum cluster events`")
-    .into()
+    problem!(Refused, "another command has {verb} the cluster meanwhile")
+        .next("find the user with `sanctum cluster events`")
+        .into()
 }
 
 fn describe(role: &RoleView) -> String {
@@ -244,16 +241,10 @@ fn require_none<'a>(
     }
     let roles = count(lines.len(), "role");
     let problem = match is_final {
-        true => Problem::new(Code::Refused, format!("{roles} {what}")),
-        false => Problem::new(
-            Code::TimedOut,
-            format!("{roles} {what} in time; the cluster keeps trying"),
-        ),
+        true => problem!(Refused, "{roles} {what}"),
+        false => problem!(TimedOut, "{roles} {what} in time; the cluster keeps trying"),
     };
-    Err(Failure {
-        problem: problem
-            .detail(lines.join("\n"))
-            .next("find the cause with `sanctum cluster role show ROLE`"),
-        exit: Exit::Failed,
-    })
+    Err(Failure::failed(problem.detail(lines.join("\n")).next(
+        "find the cause with `sanctum cluster role show ROLE`",
+    )))
 }

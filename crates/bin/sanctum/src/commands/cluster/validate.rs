@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use api::cluster::{DisksToTest, NewValidation, ValidationQuery, ValidationView};
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Secret, problem};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ use crate::cli::Context;
 use crate::commands::host::{self, Purpose};
 use crate::commands::initiator::ChapArgs;
 use crate::commands::{count, portal};
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::output::{self, Format, Output};
 use crate::progress;
 use crate::prompt::{self, Consent};
@@ -170,11 +170,9 @@ async fn follow(context: &Context, id: u64) -> Result<Value, Failure> {
         if view.done {
             bar.finish_and_clear();
             return view.report.ok_or_else(|| {
-                let problem = Problem::new(
-                    Code::Cancelled,
-                    "validation was canceled from another session",
-                );
-                problem.next("run `sanctum cluster validate` again").into()
+                problem!(Cancelled, "validation was canceled from another session")
+                    .next("run `sanctum cluster validate` again")
+                    .into()
             });
         }
     }
@@ -246,13 +244,10 @@ fn outcome(report: &::doctor::Report) -> Result<(), Failure> {
         return Ok(());
     }
     let failed = report.counts.get("failure").copied().unwrap_or(0);
-    let problem = Problem::new(Code::Refused, format!("{} failed", count(failed, "test")));
-    Err(Failure {
-        problem: problem.next(
-            "follow the advice under each failed test, then run `sanctum cluster validate` again",
-        ),
-        exit: Exit::Failed,
-    })
+    let problem = problem!(Refused, "{} failed", count(failed, "test"));
+    Err(Failure::failed(problem.next(
+        "follow the advice under each failed test, then run `sanctum cluster validate` again",
+    )))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use api::config::Portal;
 use api::people::ConsoleAt;
 
 use api::view::{InterfaceView, ServiceRole};
-use api::{Client, ClientError, Code, Problem};
+use api::{Client, ClientError, Code, Problem, problem};
 use clap::Args;
 use ipnet::IpNet;
 
@@ -248,12 +248,11 @@ fn start(role: ServiceRole) -> Result<Client, Failure> {
         }
         None if socket.exists() => {}
         None => {
-            return Err(Problem::new(
-                Code::Refused,
-                format!("cannot set up the {} service", role.name()),
-            )
-            .next("run the command as root, on a host with the package sanctumd")
-            .into());
+            return Err(
+                problem!(Refused, "cannot set up the {} service", role.name())
+                    .next("run the command as root, on a host with the package sanctumd")
+                    .into(),
+            );
         }
     }
     Ok(Client::new(socket)?)
@@ -346,12 +345,9 @@ fn give_to_san(path: &Path) -> Result<(), Failure> {
     let given = socket
         .and_then(|socket| doctor::ownership::give_directory(path, (socket.uid(), socket.gid())));
     given.map_err(|error| {
-        Problem::new(
-            Code::Refused,
-            format!("cannot use {} for a pool: {error}", path.display()),
-        )
-        .next("choose a new or empty directory, such as /srv/pool")
-        .into()
+        problem!(Refused, "cannot use {} for a pool: {error}", path.display())
+            .next("choose a new or empty directory, such as /srv/pool")
+            .into()
     })
 }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use api::branch::{Content, NewContent, NewVisitor, Share};
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use clap::{ArgGroup, Args};
 use ipnet::IpNet;
 
@@ -171,8 +171,7 @@ impl Set {
     /// Removes names from a list. A mistyped name is an error, because the right to read would silently remain.
     fn remove(&self, kind: &str, list: &mut Vec<String>, names: &[String]) -> Result<(), Failure> {
         if let Some(name) = names.iter().find(|name| !list.contains(name)) {
-            let what = format!("{} has no {kind} {name}", self.content);
-            return Err(Problem::new(Code::NotFound, what)
+            return Err(problem!(NotFound, "{} has no {kind} {name}", self.content)
                 .next("see `sanctum branch content list`")
                 .into());
         }

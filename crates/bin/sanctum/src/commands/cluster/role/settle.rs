@@ -10,7 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::super::status::state_word;
 use super::{find, remarks, tail};
 use crate::cli::Context;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::{limits, output, progress};
 
 /// How long a command waits for what it asked for.
@@ -287,12 +287,9 @@ fn not_reached(role: &RoleView, goal: Goal) -> Failure {
     if let Some(why) = &role.why {
         problem = problem.detail(why.clone());
     }
-    Failure {
-        problem: problem.next(format!(
-            "check `sanctum cluster role show {name}` and `sanctum cluster events`"
-        )),
-        exit: Exit::Failed,
-    }
+    Failure::failed(problem.next(format!(
+        "check `sanctum cluster role show {name}` and `sanctum cluster events`"
+    )))
 }
 
 #[cfg(test)]

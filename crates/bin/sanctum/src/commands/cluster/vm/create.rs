@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use api::cluster::{ClusterView, NewRole, NodeView};
 use api::machine::{NewMachine, NewVm, Os};
-use api::{Code, Problem};
+use api::{Code, problem};
 use clap::Args;
 
 use super::super::file::Definition;
@@ -177,12 +177,11 @@ impl Parts {
             }
         }
         if cluster.roles.iter().any(|role| role.name == machine.name) {
-            return Err(Problem::new(
-                Code::AlreadyExists,
-                format!("role {} already exists", machine.name),
-            )
-            .next("choose another name")
-            .into());
+            return Err(
+                problem!(AlreadyExists, "role {} already exists", machine.name)
+                    .next("choose another name")
+                    .into(),
+            );
         }
         for iso in &self.isos {
             machine
