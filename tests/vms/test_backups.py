@@ -128,6 +128,9 @@ def test_a_restore_by_name_warns_about_repositories_that_it_cannot_search(place)
     assert "not searched: the repositories of pool second" in said
     assert "newer backup" not in sanctum(node, "vm", "restore", older["id"])
     assert "not searched: repository usb" in refused(node, "vm", "restore", "unknown")
+    san.cli.run("backup", "repository", "create", "usb", "--path=/srv/usb2", "--password-file=-", stdin="test-only")
+    said = sanctum(node, "vm", "restore", "mail")
+    assert "a newer backup may exist; this cluster last started" in said and "to repository usb" in said
 
 
 @pytest.mark.timeout(400)

@@ -1,13 +1,13 @@
 //! Snapshots, backups and schedules of VMs on pool disks, managed from any node.
 //!
 //! The SAN and its repositories are the only record of snapshots and backups. The cluster database holds the
-//! schedules, the repositories that were used, and a mark on each disk whose rollback is unfinished.
+//! schedules, the time of each VM's last backup, and a mark on each disk whose rollback is unfinished.
 
 pub(crate) mod backup;
 pub(crate) mod catalog;
 mod definition;
-pub(crate) mod destinations;
 pub(crate) mod health;
+mod latest;
 mod limits;
 
 pub(crate) mod restore;

@@ -519,7 +519,7 @@ async fn a_restore_refuses_a_pool_that_lacks_the_newest_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_warns_of_repositories_that_are_out_of_reach() {
+async fn a_restore_warns_unless_it_finds_the_last_backup() {
     let scenario = Operation::of(|_| unreachable!());
     let ((ops, site), tasks) = scenario
         .boot(&scenario.prepare().await, Steps::default())
@@ -529,29 +529,30 @@ async fn a_restore_warns_of_repositories_that_are_out_of_reach() {
         tasks.list().pop().unwrap().warnings.join("; ")
     };
     let back_up = || backups::back_up(ops.clone(), by(), "mail".into(), body(json!({})));
-    let restore = || backups::restore_vm(ops.clone(), by(), body(json!({"backup": "mail"})));
-    assert_eq!(warnings(restore()).await, "");
+    let restore = async |repository: Option<&str>| {
+        let request = body(json!({"backup": "mail", "repository": repository}));
+        warnings(backups::restore_vm(ops.clone(), by(), request)).await
+    };
+    assert_eq!(restore(None).await, "");
 
+    // The repository of the last backup loses its grant.
     site.san.lock().repository = Some("usb");
     warnings(back_up()).await;
     site.san.lock().repository = None;
     site.san.lock().backups.truncate(2);
-    assert!(
-        warnings(restore())
-            .await
-            .contains("not searched: repository usb")
-    );
+    assert!(restore(None).await.contains("to repository usb"));
+    assert_eq!(restore(Some("nas")).await, "");
     warnings(back_up()).await;
-    assert_eq!(warnings(restore()).await, "");
+    assert_eq!(restore(None).await, "");
 
-    site.state.lock().pools.get_mut("other").unwrap().sans = vec!["san2".into()];
-    disks::prepare_removal(&ops, "other").await.unwrap();
-    site.state.lock().pools.remove("other");
-    assert!(
-        warnings(restore())
-            .await
-            .contains("not searched: the repositories of san2")
-    );
+    // The name now leads to another location or SAN, which has only older backups.
+    site.san.lock().backups.truncate(2);
+    assert!(restore(None).await.contains("to repository nas"));
+    assert!(restore(Some("nas")).await.contains("to repository nas"));
+
+    // An earlier release kept no record.
+    site.records.lock().clear();
+    assert!(restore(None).await.contains("no record"));
 }
 
 #[test]

@@ -127,7 +127,6 @@ async fn add(app: App, by: By, new: NewClusterPool) -> Result<ProcessReport> {
 }
 
 async fn remove(app: App, pool: String, by: By) -> Result<ClusterView> {
-    disks::prepare_removal(&app.vms, &pool).await?;
     let command = look(&app.node()?, |state| {
         cluster_ops::pools::removal(state, &pool)
     });

@@ -12,7 +12,7 @@ use tasks::Running;
 use user_text::size;
 
 use super::definition::Definition;
-use super::{catalog, destinations};
+use super::{catalog, latest};
 use crate::database::volume_of;
 use crate::goal::Goal;
 use crate::{Node, San, database, look};
@@ -54,15 +54,9 @@ pub(crate) async fn plan(node: &Node, vm: &str, new: &NewVmBackup) -> Result<Bac
 
 /// Runs the backup, and describes the result.
 pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Result<String> {
-    let BackupOrder { vm, repository, .. } = &backup.order;
-    if let Err(problem) = destinations::remember(node, &backup.remote.pool, Some(repository)).await
-    {
-        running.warn(vec![
-            problem
-                .context("cannot record the use of the repository")
-                .what,
-        ]);
-    }
+    let order @ BackupOrder { vm, repository, .. } = &backup.order;
+    // The SAN completes the backup even if this node fails.
+    latest::remember(node, order, node.now(), running).await;
     running.step(&format!("freezing VM {vm}"));
     // A schedule's task has more to do than this backup.
     let set_goal = async |task| {
@@ -82,6 +76,7 @@ pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Resu
     let backup = sets::complete(&report.backups).pop();
     let backup =
         backup.ok_or_else(|| problem!(Internal, "the SAN reported an incomplete backup"))?;
+    latest::remember(node, order, backup.created, running).await;
     let how = match (backup.consistency, not_frozen) {
         (Consistency::Frozen, _) => "with the guest's file systems frozen".to_owned(),
         _ if is_stopped => "while the VM was stopped".to_owned(),

@@ -26,5 +26,5 @@ pub(super) const BUSY_PAUSE: Duration = Duration::from_secs(60);
 /// Attempts to update a shared record that other nodes change at the same time.
 pub(super) const RECORD_ATTEMPTS: usize = 8;
 
-/// Repositories whose last use the cluster remembers.
-pub(super) const DESTINATIONS_MAX: usize = 128;
+/// Pairs of VM and repository whose last backup the cluster remembers.
+pub(super) const LATEST_MAX: usize = 1024;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::cluster::RoleText;
-use api::vm_backups::{PoolRepository, RestoreVm, VmBackup};
+use api::vm_backups::{RestoreVm, VmBackup};
 use api::{Code, Problem, Result, problem};
 use cluster::State;
 use cluster::machine::Machine;
@@ -14,7 +14,7 @@ use peer_api::backups::Backups;
 use tasks::Running;
 
 use super::definition::{Definition, drop_missing_needs, is_iso};
-use super::{catalog, destinations};
+use super::{catalog, latest};
 use crate::create::Draft;
 use crate::{Node, Operation, San, database, look};
 
@@ -97,7 +97,7 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
     if pool.is_some() {
         database::choose(node, pool)?;
     }
-    let (mut repositories, mut skipped) =
+    let (repositories, mut skipped) =
         catalog::search(node, pool, request.repository.as_deref()).await?;
     if repositories.is_empty() {
         return Err(catalog::not_granted(pool, None));
@@ -106,25 +106,25 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
     if let Some(pool) = pool
         && !all.iter().any(|it| catalog::has_id(&it.0, &request.backup))
     {
-        skipped = check_other_pools(node, pool, request, &all, &mut repositories).await?;
+        skipped = check_other_pools(node, pool, request, &all).await?;
     }
     let found = catalog::find(all, &request.backup);
-    if request.repository.is_none() {
-        let time = found
-            .as_ref()
-            .map_or(jiff::Timestamp::MIN, |it| it.0.created);
-        skipped.extend(destinations::missed(node, &repositories, time));
+    let mut doubts = Vec::from_iter(skipped.iter().map(|it| format!("not searched: {it}")));
+    let last = latest::of(node, &request.backup, request.repository.as_deref());
+    match (&found, last) {
+        (Ok((backup, _)), _) if catalog::has_id(backup, &request.backup) => doubts.clear(),
+        (Ok((backup, _)), Some((_, time))) if backup.created == time => {}
+        (_, Some((repository, time))) => doubts.push(format!(
+            "this cluster last started a backup of the VM at {}, to repository {repository}",
+            time.strftime("%F %T UTC")
+        )),
+        (Ok(_), None) => doubts.push("this cluster has no record of the VM's last backup, and searched only the repositories of its pools".to_owned()),
+        (Err(_), None) => {}
     }
-    let (backup, places) = found.map_err(|problem| {
-        let details = skipped.iter().map(|it| format!("not searched: {it}"));
-        details.fold(problem, Problem::detail)
-    })?;
-    if catalog::has_id(&backup, &request.backup) {
-        skipped.clear();
-    }
+    let (backup, places) = found.map_err(|it| doubts.iter().fold(it, Problem::detail))?;
     if let [only] = &places[..] {
-        let warn = |it| format!("a newer backup may exist; not searched: {it}");
-        let warnings = skipped.iter().map(warn).collect();
+        let warn = |it| format!("a newer backup may exist; {it}");
+        let warnings = doubts.iter().map(warn).collect();
         return Ok((backup, San::at(node, catalog::host(only)), warnings));
     }
     let pools = Vec::from_iter(places.into_iter().map(|place| place.pool)).join(", ");
@@ -142,7 +142,6 @@ async fn check_other_pools(
     pool: &str,
     request: &RestoreVm,
     own: &[catalog::Located],
-    searched: &mut Vec<PoolRepository>,
 ) -> Result<Vec<String>> {
     let (mut others, mut skipped) =
         catalog::search(node, None, request.repository.as_deref()).await?;
@@ -153,7 +152,6 @@ async fn check_other_pools(
             skipped.push(format!("the other pools ({})", problem.what));
             Vec::new()
         });
-    searched.extend(others);
     let is_wanted = |it: &VmBackup| it.vm == request.backup || catalog::has_id(it, &request.backup);
     let newest = own
         .iter()

@@ -10,7 +10,6 @@ use cluster::model::Disk;
 use cluster::pool::Lock;
 use user_text::size;
 
-use crate::backups::destinations;
 use crate::backups::snapshots::check_no_locks;
 use crate::operation::{NewDisk, Operation};
 use crate::service::{VmOps, task, task_on};
@@ -40,12 +39,6 @@ pub async fn list(ops: VmOps) -> Result<Vec<ClusterPool>> {
 #[boxed::future]
 pub async fn show(ops: VmOps, pool: String) -> Result<ClusterPool> {
     monitor::view(&ops.node()?, &pool).await
-}
-
-/// Records that a pool's SAN may have backups, which the removal of the pool puts out of reach.
-#[boxed::future]
-pub async fn prepare_removal(ops: &VmOps, pool: &str) -> Result<()> {
-    destinations::remember(&ops.node()?, pool, None).await
 }
 
 /// Makes an orphan a cluster disk.
