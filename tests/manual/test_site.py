@@ -262,3 +262,15 @@ def test_long_a_new_node_may_be_slow_to_catch_up(site):
     wait.until("the command ends", lambda: "exit " in first.check("cat added"), SECONDS)
     assert "exit 0" in first.check("cat added")
     wait_until_online(first, {(host, role) for host in ("node1", "node2") for role in ("node", "san")})
+
+
+def test_long_health_reports_a_node_that_joined_without_its_san(site):
+    node, second = site.host("node1"), site.host("node2")
+    node.check("sanctum site create office")
+    second.check("sanctum site prepare")
+    node.check(f"sanctum cluster node add {second.check('sanctum host token --for join').strip()}")
+    check = ("service-not-in-site", "san")
+    wait.until("health reports the SAN", lambda: check in problems(node), SECONDS, 1)
+    node.check("sanctum site create office")
+    wait.until("the remedy works", lambda: check not in problems(node), SECONDS, 1)
+    wait_until_online(node, {(host, role) for host in ("node1", "node2") for role in ("node", "san")})

@@ -115,6 +115,7 @@ pub const SMARTCTL: process::Limits = process::Limits {
 /// odd, to fall between two evaluations.
 pub(crate) fn delays(check: &str) -> (Duration, Duration) {
     let (raise, clear) = match check {
+        "service-not-in-site" => (59, 0),
         "host-unreachable" => (29, 3),
         "host-unmanaged" | "quorum-lost" | "no-leader" => (13, 3),
         "event-log" | "failover-capacity" | "node-inactive" => (9, 3),

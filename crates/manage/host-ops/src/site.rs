@@ -116,11 +116,12 @@ pub async fn accepts(ops: &HostOps, caller: &Caller) -> bool {
     is_current && lists(ops, caller)
 }
 
-/// Keeps a managed service's list of nodes current. Never returns.
+/// Keeps a managed service's list of nodes current, and checks that the site has a node's other services. Never returns.
 #[boxed::future]
 pub async fn follow(ops: HostOps) {
     loop {
         ops.cluster().management().update().await;
+        ops.health().report("site", local::missing(&ops));
         sleep(node::limits::SITE_POLL).await;
     }
 }

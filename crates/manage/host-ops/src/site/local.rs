@@ -5,8 +5,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use api::cluster::{Listen, NewToken, TokenPurpose};
+use api::health::{HealthCheck, HealthStatus};
 use api::view::ServiceRole;
 use api::{Client, ClientError, Code, Problem, Result, problem};
+use cluster_ops::members::look;
+use cluster_ops::site::{node_of, services};
 
 use crate::{HostOps, limits};
 
@@ -22,6 +25,38 @@ fn runtime_directory(ops: &HostOps, role: ServiceRole) -> Option<PathBuf> {
         .join("settings");
     let is_set_up = other.join(api::SOCKET_NAME).exists() || settings.exists();
     (own.ends_with(ServiceRole::Node.name()) && is_set_up).then_some(other)
+}
+
+/// A check for each service of this node's host that the site lacks, as after an interrupted `site add`.
+pub(super) fn missing(ops: &HostOps) -> Vec<HealthCheck> {
+    let Ok(node) = node_of(ops.cluster()) else {
+        return Vec::new();
+    };
+    let (host, known) = (node.name(), look(&node, services));
+    let site = look(&node, |state| state.settings.name.clone());
+    let check = |role: ServiceRole| {
+        runtime_directory(ops, role)?;
+        let message = format!("the {} service of {host} is not in the site", role.name());
+        let check = HealthCheck::new(
+            HealthStatus::Warning,
+            "service-not-in-site",
+            role.name(),
+            message,
+        )
+        .cause("adding the host was interrupted, or the service was set up later")
+        .remedy(format!(
+            "run `sanctum site create {site}`, which adds what is missing"
+        ));
+        known
+            .iter()
+            .all(|it| it.host != host || it.role != role)
+            .then_some(check)
+    };
+    Vec::from_iter(
+        [ServiceRole::San, ServiceRole::Branch]
+            .into_iter()
+            .filter_map(check),
+    )
 }
 
 /// Site tokens of the SAN and the branch cache on this host. A service without addresses gets those of the node.
