@@ -96,15 +96,20 @@ def _race_snapshots(both: list[PoolClient]) -> None:
     wait.until("the disks are gone", lambda: all(not one.san.cli.run("pool", "show", "main")["disks"] for one in both))
 
 
-def _life_cycle(cluster: PoolClient, other: PoolClient) -> None:
-    """`other` is the same cluster, possibly at another gateway."""
+def _life_cycle(cluster: PoolClient, other: PoolClient, used_max: int = MIB - 1) -> None:
+    """`other` is the same cluster, possibly at another gateway. `used_max` limits the space of a disk with one written block."""
     size, cli = 9 * MIB + 512, cluster.san.cli
     source = _filled(cluster, size, "a")
     new = volume(16 * MIB, {"volume": {"id": source["id"]}})
     clone = other.create(new, "a")
     assert cluster.create(new, "a")["disk"]["identity"] == clone["disk"]["identity"] != source["disk"]["identity"]
     assert (clone["lun"], clone["disk"]["target"]) == (1, source["disk"]["target"])
-    assert all((one["allocated"] or 0) < MIB for one in cluster.call("status")["volumes"])
+
+    def allocated():
+        return [one["allocated"] for one in cluster.call("status")["volumes"]]
+
+    wait.until("both disks are measured", lambda: [bool(used) for used in allocated()] == [True, True], 60, 0.5)
+    assert max(allocated()) <= used_max
     with cluster.log_in(clone) as session:
         write(session, 0, DATA).conflict()
         cluster.own(clone)
@@ -150,7 +155,8 @@ def test_long_life_cycle_across_gateways(context: Context) -> None:
     cluster = PoolClient(context.directory).grant(first)
     wait.until("the pool is shared", lambda: [pool["cluster"] for pool in second.cli.run("pool", "list")] == ["mock"])
     both = [cluster, copy.copy(cluster).grant(second)]
-    _life_cycle(*both)
+    # An RBD image counts in whole objects. The block is in the last one, which starts at 8 MiB.
+    _life_cycle(*both, used_max=MIB + 512)
     _race_snapshots(both)
     assert not ceph.rbd("ls").split()
     same = volume()
