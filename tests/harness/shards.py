@@ -15,7 +15,7 @@ import pytest
 _DURATIONS = Path(__file__).with_name("durations.json")
 _UNLISTED_SECONDS = 30
 #: Cases that are not marked `alone` run on this many workers.
-_WORKERS = 4
+_WORKERS = 3
 #: What xtask adds: rustdoc to the first shard, and the long Rust tests to the last.
 _RUSTDOC_SECONDS = 290
 _RUST_SECONDS = 170

@@ -30,12 +30,11 @@ pub(super) fn clippy() -> Command {
     cargo_with("clippy --locked --workspace --all-targets -- -D warnings")
 }
 
-/// How many tests run at once: most wait more than they compute.
-pub(super) fn workers() -> String {
-    const PER_PROCESSOR: usize = 2;
+/// How many tests run at once, given the number for two processors: most wait more than they compute.
+pub(super) fn workers(for_two: usize) -> String {
     const MAX: usize = 8;
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    MAX.min(processors * PER_PROCESSOR).to_string()
+    MAX.min((processors * for_two).div_ceil(2)).to_string()
 }
 
 /// A module of the suites' Python, with arguments that contain no spaces.
@@ -51,7 +50,7 @@ pub(super) fn python_module(root: &Path, words: &str) -> Command {
 pub(crate) fn nextest(root: &Path, filter: &str) -> (Command, Report) {
     let mut command = cargo_with("nextest run --locked --workspace -E");
     command.arg(filter).env("SANCTUM_TEST_PREBUILT", "1");
-    command.args(["--test-threads", &workers()]);
+    command.args(["--test-threads", &workers(4)]);
     let report = Report::at(root.join("target/nextest/default/junit.xml"));
     (command, report)
 }

@@ -371,7 +371,8 @@ impl Plan<'_> {
         command.args(["-m", &format!("{markers}{long}")]);
         command.args(self.shard.map(|shard| format!("--shard={shard}")));
         if parallel {
-            command.args(["-n", &commands::workers()]);
+            // With four, emulated guests starve, and their clusters use processor time while they wait.
+            command.args(["-n", &commands::workers(3)]);
         }
         (command, report)
     }
