@@ -155,8 +155,8 @@ def test_long_life_cycle_across_gateways(context: Context) -> None:
     cluster = PoolClient(context.directory).grant(first)
     wait.until("the pool is shared", lambda: [pool["cluster"] for pool in second.cli.run("pool", "list")] == ["mock"])
     both = [cluster, copy.copy(cluster).grant(second)]
-    # An RBD image counts in whole objects. The block is in the last one, which starts at 8 MiB.
-    _life_cycle(*both, used_max=MIB + 512)
+    # An RBD image counts in whole objects, and each disk has one.
+    _life_cycle(*both, used_max=4 * MIB)
     _race_snapshots(both)
     assert not ceph.rbd("ls").split()
     same = volume()
