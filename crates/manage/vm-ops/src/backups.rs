@@ -7,7 +7,7 @@ pub(crate) mod backup;
 pub(crate) mod catalog;
 mod definition;
 pub(crate) mod health;
-mod latest;
+pub(crate) mod latest;
 mod limits;
 
 pub(crate) mod restore;

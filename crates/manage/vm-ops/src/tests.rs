@@ -555,6 +555,30 @@ async fn a_restore_warns_unless_it_finds_the_last_backup() {
     assert!(restore(None).await.contains("no record"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_backup_does_not_hide_one_that_started_later() {
+    use crate::backups::{backup, latest};
+    let unused = Operation::of(|_| unreachable!());
+    let ((ops, _), tasks) = unused.boot(&unused.prepare().await, Steps::default()).await;
+    let work = |node: Node, running| async move {
+        let slow = backup::plan(&node, "mail", &body(json!({}))).await?.order;
+        for repository in ["nas", "usb"] {
+            let (mut fast, first, second) = (slow.clone(), node.now(), node.now());
+            fast.repository = repository.into();
+            latest::remember(&node, &slow, first, None, &running).await;
+            latest::remember(&node, &fast, second, None, &running).await;
+            latest::remember(&node, &slow, first, Some(first), &running).await;
+            assert_eq!(
+                latest::of(&node, "mail", None),
+                Some((fast.repository, second))
+            );
+        }
+        Ok(String::new())
+    };
+    let started = ops.spawn(by(), task(TaskKind::BackUp, [], String::new()), work);
+    outcome(&tasks, &started.unwrap()).await.unwrap();
+}
+
 #[test]
 fn a_missing_undo_is_caught() {
     // Without an intent, nothing deletes the volume after a failure.

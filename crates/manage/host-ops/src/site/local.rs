@@ -27,7 +27,7 @@ fn runtime_directory(ops: &HostOps, role: ServiceRole) -> Option<PathBuf> {
     (own.ends_with(ServiceRole::Node.name()) && is_set_up).then_some(other)
 }
 
-/// A check for each service of this node's host that the site lacks, as after an interrupted `site add`.
+/// A check for each running service of this node's host that the site lacks, as after an interrupted `site add`.
 pub(super) fn missing(ops: &HostOps) -> Vec<HealthCheck> {
     let Ok(node) = node_of(ops.cluster()) else {
         return Vec::new();
@@ -35,7 +35,7 @@ pub(super) fn missing(ops: &HostOps) -> Vec<HealthCheck> {
     let (host, known) = (node.name(), look(&node, services));
     let site = look(&node, |state| state.settings.name.clone());
     let check = |role: ServiceRole| {
-        runtime_directory(ops, role)?;
+        runtime_directory(ops, role).filter(|it| it.join(api::SOCKET_NAME).exists())?;
         let message = format!("the {} service of {host} is not in the site", role.name());
         let check = HealthCheck::new(
             HealthStatus::Warning,
@@ -49,7 +49,7 @@ pub(super) fn missing(ops: &HostOps) -> Vec<HealthCheck> {
         ));
         known
             .iter()
-            .all(|it| it.host != host || it.role != role)
+            .all(|it| !it.host.eq_ignore_ascii_case(host) || it.role != role)
             .then_some(check)
     };
     Vec::from_iter(

@@ -55,8 +55,9 @@ pub(crate) async fn plan(node: &Node, vm: &str, new: &NewVmBackup) -> Result<Bac
 /// Runs the backup, and describes the result.
 pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Result<String> {
     let order @ BackupOrder { vm, repository, .. } = &backup.order;
+    let start = node.now();
     // The SAN completes the backup even if this node fails.
-    latest::remember(node, order, node.now(), running).await;
+    latest::remember(node, order, start, None, running).await;
     running.step(&format!("freezing VM {vm}"));
     // A schedule's task has more to do than this backup.
     let set_goal = async |task| {
@@ -76,7 +77,7 @@ pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Resu
     let backup = sets::complete(&report.backups).pop();
     let backup =
         backup.ok_or_else(|| problem!(Internal, "the SAN reported an incomplete backup"))?;
-    latest::remember(node, order, backup.created, running).await;
+    latest::remember(node, order, start, Some(backup.created), running).await;
     let how = match (backup.consistency, not_frozen) {
         (Consistency::Frozen, _) => "with the guest's file systems frozen".to_owned(),
         _ if is_stopped => "while the VM was stopped".to_owned(),

@@ -11,15 +11,28 @@ use crate::Node;
 /// Cluster backups omit it, because it would be out of date after a restore.
 const RECORD: &str = "vm-backups-state";
 
-/// VM, repository and time. The last change comes first.
+/// VM, repository and time. The backup that started last comes first.
 type Latest = Vec<(String, String, Timestamp)>;
 
-/// A failure is a warning: the backup matters more than its record.
-pub(super) async fn remember(node: &Node, order: &BackupOrder, time: Timestamp, running: &Running) {
+/// Records the start of a backup, and later the time that the SAN gave it. A failure is only a warning.
+pub(crate) async fn remember(
+    node: &Node,
+    order: &BackupOrder,
+    start: Timestamp,
+    created: Option<Timestamp>,
+    running: &Running,
+) {
+    let own = (order.vm.clone(), order.repository.clone(), start);
     let edit = |all: &mut Latest| {
-        all.retain(|(vm, repository, _)| (vm, repository) != (&order.vm, &order.repository));
-        all.insert(0, (order.vm.clone(), order.repository.clone(), time));
-        all.truncate(LATEST_MAX);
+        if created.is_none() {
+            all.retain(|it| (&it.0, &it.1) != (&own.0, &own.1));
+            all.insert(0, own.clone());
+            all.truncate(LATEST_MAX);
+        }
+        // A backup that started meanwhile stays the last one.
+        if let Some(entry) = all.iter_mut().find(|it| **it == own) {
+            entry.2 = created.unwrap_or(start);
+        }
         Ok(())
     };
     if let Err(problem) = update(node, RECORD, &edit).await {
@@ -30,7 +43,7 @@ pub(super) async fn remember(node: &Node, order: &BackupOrder, time: Timestamp, 
 }
 
 /// The repository and time of a VM's last backup, or of its last one in the repository `only`.
-pub(super) fn of(node: &Node, vm: &str, only: Option<&str>) -> Option<(String, Timestamp)> {
+pub(crate) fn of(node: &Node, vm: &str, only: Option<&str>) -> Option<(String, Timestamp)> {
     let mut all = read::<Latest>(node, RECORD).ok()?.1.into_iter();
     let found = all.find(|it| it.0 == vm && only.is_none_or(|only| it.1 == only));
     found.map(|(_, repository, time)| (repository, time))

@@ -28,3 +28,5 @@ pub(super) const RECORD_ATTEMPTS: usize = 8;
 
 /// Pairs of VM and repository whose last backup the cluster remembers.
 pub(super) const LATEST_MAX: usize = 1024;
+/// A backup from this soon after the recorded time counts as the recorded one.
+pub(super) const LATEST_SLACK: jiff::SignedDuration = jiff::SignedDuration::from_secs(10);

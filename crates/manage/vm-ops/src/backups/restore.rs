@@ -14,6 +14,7 @@ use peer_api::backups::Backups;
 use tasks::Running;
 
 use super::definition::{Definition, drop_missing_needs, is_iso};
+use super::limits::LATEST_SLACK;
 use super::{catalog, latest};
 use crate::create::Draft;
 use crate::{Node, Operation, San, database, look};
@@ -113,7 +114,7 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
     let last = latest::of(node, &request.backup, request.repository.as_deref());
     match (&found, last) {
         (Ok((backup, _)), _) if catalog::has_id(backup, &request.backup) => doubts.clear(),
-        (Ok((backup, _)), Some((_, time))) if backup.created == time => {}
+        (Ok((backup, _)), Some((_, time))) if (time..time + LATEST_SLACK).contains(&backup.created) => {}
         (_, Some((repository, time))) => doubts.push(format!(
             "this cluster last started a backup of the VM at {}, to repository {repository}",
             time.strftime("%F %T UTC")

@@ -37,7 +37,7 @@ pub(super) struct Site {
     pub(super) state: Mutex<State>,
     pub(super) san: Mutex<Stored>,
     pub(super) directory: tempfile::TempDir,
-    records: Mutex<BTreeMap<String, (u64, Value)>>,
+    pub(super) records: Mutex<BTreeMap<String, (u64, Value)>>,
     keyring: Arc<Keyring>,
 }
 
