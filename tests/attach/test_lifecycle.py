@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import mmap
 import os
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from attach.support import SIZE, Host, needs_root, pattern, run, target, tgt, write_synced
@@ -133,6 +136,34 @@ def test_growth_is_passed_on(context: Context) -> None:
     expect(room.f_blocks * room.f_frsize > SIZE, "the file system has grown")
     again = host.cli("disk", "rescan", name)
     expect("next_step" not in again, f"nothing to do: {again}")
+
+
+@case(seconds=300)
+def test_a_disk_grows_while_it_is_read(context: Context) -> None:
+    """The new space is readable after each rescan."""
+    needs_root()
+    wanted = target(context, context.server)
+    host = Host(context)
+    name = host.connect(context.server, wanted)
+    node, done = host.device(name), threading.Event()
+
+    def read() -> None:
+        with open(os.open(node, os.O_RDONLY | os.O_DIRECT), "rb", buffering=0) as disk, mmap.mmap(-1, 4096) as block:
+            while not done.is_set():
+                os.preadv(disk.fileno(), [block], 0)
+
+    with ThreadPoolExecutor(8) as threads:
+        readers = [threads.submit(read) for _ in range(8)]
+        try:
+            for size in range(SIZE + MIB, SIZE + 41 * MIB, MIB):
+                context.server.grow(wanted.name, wanted.luns[0].device.name, size)
+                host.cli("disk", "rescan", name)
+                with node.open("rb") as disk:
+                    expect_equal(os.pread(disk.fileno(), 512, size - 512), bytes(512), f"last sector of {size} bytes")
+        finally:
+            done.set()
+    for reader in readers:
+        reader.result()
 
 
 @case(seconds=120)

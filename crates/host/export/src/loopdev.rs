@@ -242,9 +242,23 @@ impl LoopDevice {
     /// # Errors
     /// See [`LoopError`].
     pub fn grow(&self) -> Result<(), LoopError> {
-        // Looking makes the kernel ask the server; older loop drivers take what is remembered.
-        let metadata = std::fs::metadata(&self.file);
-        metadata.map_err(|error| LoopError::File(self.file.clone(), error))?;
+        // Linux discards the size from a `stat` that overlaps other I/O, and reads of the new space then fail. It always
+        // takes the size from the reply to a change of attributes.
+        let now = rustix::fs::Timespec {
+            tv_sec: 0,
+            tv_nsec: rustix::fs::UTIME_NOW,
+        };
+        let times = rustix::fs::Timestamps {
+            last_access: now,
+            last_modification: now,
+        };
+        rustix::fs::utimensat(
+            rustix::fs::CWD,
+            &self.file,
+            &times,
+            rustix::fs::AtFlags::empty(),
+        )
+        .map_err(|error| LoopError::File(self.file.clone(), error.into()))?;
         let device = self.open_ours()?;
         let done = ioctl::set_capacity(device.as_fd());
         done.map_err(|error| LoopError::Capacity(self.path.clone(), error.into()))
