@@ -541,7 +541,7 @@ async fn a_restore_warns_unless_it_finds_the_last_backup() {
     site.san.lock().repository = None;
     site.san.lock().backups.truncate(2);
     assert!(restore(None).await.contains("to repository usb"));
-    assert_eq!(restore(Some("nas")).await, "");
+    assert!(restore(Some("nas")).await.contains("to repository usb"));
     warnings(back_up()).await;
     assert_eq!(restore(None).await, "");
 
@@ -568,10 +568,7 @@ async fn a_slow_backup_does_not_hide_one_that_started_later() {
             latest::remember(&node, &slow, first, None, &running).await;
             latest::remember(&node, &fast, second, None, &running).await;
             latest::remember(&node, &slow, first, Some(first), &running).await;
-            assert_eq!(
-                latest::of(&node, "mail", None),
-                Some((fast.repository, second))
-            );
+            assert_eq!(latest::of(&node, "mail"), Some((fast.repository, second)));
         }
         Ok(String::new())
     };

@@ -25,7 +25,7 @@ pub(crate) async fn remember(
     let own = (order.vm.clone(), order.repository.clone(), start);
     let edit = |all: &mut Latest| {
         if created.is_none() {
-            all.retain(|it| (&it.0, &it.1) != (&own.0, &own.1));
+            all.retain(|it| it.0 != own.0);
             all.insert(0, own.clone());
             all.truncate(LATEST_MAX);
         }
@@ -42,9 +42,9 @@ pub(crate) async fn remember(
     }
 }
 
-/// The repository and time of a VM's last backup, or of its last one in the repository `only`.
-pub(crate) fn of(node: &Node, vm: &str, only: Option<&str>) -> Option<(String, Timestamp)> {
+/// The repository and time of a VM's last backup.
+pub(crate) fn of(node: &Node, vm: &str) -> Option<(String, Timestamp)> {
     let mut all = read::<Latest>(node, RECORD).ok()?.1.into_iter();
-    let found = all.find(|it| it.0 == vm && only.is_none_or(|only| it.1 == only));
+    let found = all.find(|it| it.0 == vm);
     found.map(|(_, repository, time)| (repository, time))
 }

@@ -26,7 +26,7 @@ pub(super) const BUSY_PAUSE: Duration = Duration::from_secs(60);
 /// Attempts to update a shared record that other nodes change at the same time.
 pub(super) const RECORD_ATTEMPTS: usize = 8;
 
-/// Pairs of VM and repository whose last backup the cluster remembers.
+/// VMs whose last backup the cluster remembers.
 pub(super) const LATEST_MAX: usize = 1024;
 /// A backup from this soon after the recorded time counts as the recorded one.
 pub(super) const LATEST_SLACK: jiff::SignedDuration = jiff::SignedDuration::from_secs(10);

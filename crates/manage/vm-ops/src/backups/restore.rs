@@ -103,7 +103,8 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
     if repositories.is_empty() {
         return Err(catalog::not_granted(pool, None));
     }
-    let all = catalog::list(node, &repositories).await?;
+    let all = catalog::list(node, &repositories).await;
+    let all = all.map_err(|it| it.detail("to search only another repository, use --repository"))?;
     if let Some(pool) = pool
         && !all.iter().any(|it| catalog::has_id(&it.0, &request.backup))
     {
@@ -111,12 +112,13 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
     }
     let found = catalog::find(all, &request.backup);
     let mut doubts = Vec::from_iter(skipped.iter().map(|it| format!("not searched: {it}")));
-    let last = latest::of(node, &request.backup, request.repository.as_deref());
-    match (&found, last) {
+    match (&found, latest::of(node, &request.backup)) {
         (Ok((backup, _)), _) if catalog::has_id(backup, &request.backup) => doubts.clear(),
         (Ok((backup, _)), Some((_, time))) if (time..time + LATEST_SLACK).contains(&backup.created) => {}
         (_, Some((repository, time))) => doubts.push(format!(
-            "this cluster last started a backup of the VM at {}, to repository {repository}",
+            "this cluster last started a backup of {} at {}, to repository {repository}. Unless it failed or was deleted, \
+             connect and grant that repository, and check `sanctum vm backup list`",
+            request.backup,
             time.strftime("%F %T UTC")
         )),
         (Ok(_), None) => doubts.push("this cluster has no record of the VM's last backup, and searched only the repositories of its pools".to_owned()),
