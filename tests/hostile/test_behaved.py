@@ -467,6 +467,8 @@ def pinged(place: Path) -> None:
     """A target's ping is answered; a discovery and a listing work."""
     with Target(portals=2) as target, Driver(place) as driver:
         attach(driver, target)
+        # Attaching returns after the first login, and a ping during the other login would end that connection.
+        wait.until("both logins", lambda: len(target.logins) == 2, 10)
         ping = target.peers[0].answer(wire.NOP_IN, wire.NO_TAG, advance=False)
         target.peers[0].send(ping.put(20, 77))
         wait.until("an answer", lambda: target.pongs, 5)
