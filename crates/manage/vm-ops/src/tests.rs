@@ -550,8 +550,21 @@ async fn a_restore_warns_unless_it_finds_the_last_backup() {
     assert!(restore(None).await.contains("to repository nas"));
     assert!(restore(Some("nas")).await.contains("to repository nas"));
 
-    // An earlier release kept no record.
-    site.records.lock().clear();
+    // The start of a backup cannot be recorded, so the older entry must not remain.
+    warnings(back_up()).await;
+    *site.failing_records.lock() = 1;
+    warnings(back_up()).await;
+    site.san.lock().backups.truncate(4);
+    assert!(restore(None).await.contains("no record"));
+    *site.failing_records.lock() = 2;
+    let failed = outcome(&tasks, &back_up().await.unwrap()).await;
+    assert!(failed.unwrap_err().what.contains("cannot record it"));
+    assert_eq!(site.san.lock().backups.len(), 6);
+
+    // A node of an earlier release may make backups too, and records none.
+    site.state.lock().settings.feature_level = 7;
+    warnings(back_up()).await;
+    site.state.lock().settings.feature_level = cluster::FEATURE_LEVEL;
     assert!(restore(None).await.contains("no record"));
 }
 
@@ -560,14 +573,14 @@ async fn a_slow_backup_does_not_hide_one_that_started_later() {
     use crate::backups::{backup, latest};
     let unused = Operation::of(|_| unreachable!());
     let ((ops, _), tasks) = unused.boot(&unused.prepare().await, Steps::default()).await;
-    let work = |node: Node, running| async move {
+    let work = |node: Node, _| async move {
         let slow = backup::plan(&node, "mail", &body(json!({}))).await?.order;
         for repository in ["nas", "usb"] {
             let (mut fast, first, second) = (slow.clone(), node.now(), node.now());
             fast.repository = repository.into();
-            latest::remember(&node, &slow, first, None, &running).await;
-            latest::remember(&node, &fast, second, None, &running).await;
-            latest::remember(&node, &slow, first, Some(first), &running).await;
+            latest::remember(&node, &slow, first, None).await?;
+            latest::remember(&node, &fast, second, None).await?;
+            latest::remember(&node, &slow, first, Some(first)).await?;
             assert_eq!(latest::of(&node, "mail"), Some((fast.repository, second)));
         }
         Ok(String::new())

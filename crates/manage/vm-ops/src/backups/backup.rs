@@ -57,11 +57,11 @@ pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Resu
     let order @ BackupOrder { vm, repository, .. } = &backup.order;
     let start = node.now();
     // The SAN completes the backup even if this node fails.
-    latest::remember(node, order, start, None, running).await;
+    let is_recorded = latest::remember(node, order, start, None).await.is_ok();
     running.step(&format!("freezing VM {vm}"));
-    // A schedule's task has more to do than this backup.
+    // A schedule's task has more to do than this backup. An unrecorded backup must still delete the old entry.
     let set_goal = async |task| {
-        if backup.order.schedule.is_none() {
+        if backup.order.schedule.is_none() && is_recorded {
             let goal = Goal::SanTask(backup.remote.clone(), task);
             running.set_goal(&goal).await;
         }
@@ -77,7 +77,17 @@ pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Resu
     let backup = sets::complete(&report.backups).pop();
     let backup =
         backup.ok_or_else(|| problem!(Internal, "the SAN reported an incomplete backup"))?;
-    latest::remember(node, order, start, Some(backup.created), running).await;
+    let id = backup.short_id();
+    let update = latest::remember(node, order, start, Some(backup.created));
+    if !(is_recorded && update.await.is_ok())
+        && let Err(problem) = latest::forget(node, vm).await
+    {
+        let what = format!(
+            "backup {id} is complete in repository {repository}, but the cluster cannot record it"
+        );
+        let advice = "until the next backup, restore by ID: a restore by name would not notice if this backup were missing";
+        return Err(problem.context(&what).detail(advice));
+    }
     let how = match (backup.consistency, not_frozen) {
         (Consistency::Frozen, _) => "with the guest's file systems frozen".to_owned(),
         _ if is_stopped => "while the VM was stopped".to_owned(),
@@ -86,7 +96,6 @@ pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Resu
     };
     let read = size::show(report.read_bytes.unwrap_or_default());
     let stored = size::show(backup.stored_bytes);
-    let id = backup.short_id();
     let mut lines = vec![format!(
         "backed up VM {vm} to repository {repository} as {id} ({read} read, {stored} stored), {how}"
     )];

@@ -1,12 +1,12 @@
 //! Remembers when each VM was last backed up, so that a restore notices if it has found an older backup.
 
+use api::Result;
 use jiff::Timestamp;
 use peer_api::backups::BackupOrder;
-use tasks::Running;
 
 use super::limits::LATEST_MAX;
 use super::schedules::{read, update};
-use crate::Node;
+use crate::{Node, look};
 
 /// Cluster backups omit it, because it would be out of date after a restore.
 const RECORD: &str = "vm-backups-state";
@@ -14,14 +14,17 @@ const RECORD: &str = "vm-backups-state";
 /// VM, repository and time. The backup that started last comes first.
 type Latest = Vec<(String, String, Timestamp)>;
 
-/// Records the start of a backup, and later the time that the SAN gave it. A failure is only a warning.
+/// Records the start of a backup, and later the time that the SAN gave it.
 pub(crate) async fn remember(
     node: &Node,
     order: &BackupOrder,
     start: Timestamp,
     created: Option<Timestamp>,
-    running: &Running,
-) {
+) -> Result<()> {
+    // Below this level, a node of an older release can make a later backup without recording it.
+    if look(node, |state| state.settings.feature_level < cluster::SITES) {
+        return Ok(());
+    }
     let own = (order.vm.clone(), order.repository.clone(), start);
     let edit = |all: &mut Latest| {
         if created.is_none() {
@@ -35,11 +38,16 @@ pub(crate) async fn remember(
         }
         Ok(())
     };
-    if let Err(problem) = update(node, RECORD, &edit).await {
-        running.warn(vec![
-            problem.context("cannot record the backup's time").what,
-        ]);
-    }
+    update(node, RECORD, &edit).await
+}
+
+/// Deletes a VM's entry, which a backup could not update. A restore then warns that there is no record.
+pub(crate) async fn forget(node: &Node, vm: &str) -> Result<()> {
+    let edit = |all: &mut Latest| {
+        all.retain(|it| it.0 != vm);
+        Ok(())
+    };
+    update(node, RECORD, &edit).await
 }
 
 /// The repository and time of a VM's last backup.

@@ -38,6 +38,8 @@ pub(super) struct Site {
     pub(super) san: Mutex<Stored>,
     pub(super) directory: tempfile::TempDir,
     pub(super) records: Mutex<BTreeMap<String, (u64, Value)>>,
+    /// How many of the next writes of a record fail.
+    pub(super) failing_records: Mutex<usize>,
     keyring: Arc<Keyring>,
 }
 
@@ -91,6 +93,7 @@ impl Site {
             san: Mutex::default(),
             directory: super::scratch(),
             records: Mutex::default(),
+            failing_records: Mutex::default(),
             keyring: Keyring::create(CLUSTER).unwrap().into(),
         })
     }
@@ -98,6 +101,7 @@ impl Site {
     /// A separate site with the same content, and without task records.
     pub(super) fn copy(&self) -> Arc<Self> {
         Arc::new(Self {
+            failing_records: Mutex::default(),
             state: self.state.lock().clone().into(),
             san: self.san.lock().clone().into(),
             directory: super::scratch(),
@@ -226,6 +230,10 @@ impl Database for Model {
         expect: u64,
         content: Value,
     ) -> Result<(), RecordError> {
+        if let left @ 1.. = &mut *self.0.failing_records.lock() {
+            *left -= 1;
+            return Err(RecordError::Unreadable(name.to_owned()));
+        }
         self.0
             .records
             .lock()
