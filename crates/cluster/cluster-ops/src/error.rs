@@ -97,7 +97,8 @@ pub enum Error {
 }
 
 const AFTER_INTERRUPTION: &str = "compare the task's steps with `sanctum cluster status`, then make the missing changes. \
-    To complete a host of a site, run `sanctum site prepare` on it, and `sanctum site add` with the new token";
+    To complete a host of a site, run `sanctum site prepare` on it, and `sanctum site add` with the new token. \
+    On a removed node, run `sanctum cluster forget`; on a removed witness, add `--witness-of CLUSTER`";
 
 impl Error {
     /// The underlying reason, where the message does not include it.

@@ -202,6 +202,7 @@ pub async fn force_quorum(
     if node.member().voter().watch().borrow().quorum {
         return Err(Error::HasQuorum);
     }
+    progress.ends_with(Part::Voter(node.member().voter().id().0), false);
     // The node's store is closed and opened again.
     drop(node);
     let work = async {

@@ -72,7 +72,10 @@ pub async fn evict(
     let is_own = place.host == host.trust().fingerprint();
     // A node that is down cannot be notified. That is not a failed step.
     let has_left = match is_up && wait_until_not_voter(&node, voter).await {
-        true if is_own => leave(host, "remove the cluster from this host", progress).await,
+        true if is_own => {
+            progress.ends_with(Part::Membership, false);
+            leave(host, "remove the cluster from this host", progress).await
+        }
         true => dismiss(&node, name, &place, progress).await,
         false => false,
     };

@@ -20,6 +20,8 @@ pub(crate) enum Part {
     Disk(String),
     Pool(String),
     Started,
+    /// The voter ID of this host, which a forced quorum replaces.
+    Voter(u64),
 }
 
 /// A part, and whether the cluster has it afterward.
@@ -36,6 +38,7 @@ impl fmt::Display for Change {
             Part::Service(name) => write!(f, "site member {name} was {verb}"),
             Part::Disk(name) => write!(f, "cluster disk {name} was {verb}"),
             Part::Pool(name) => write!(f, "pool {name} was {verb}"),
+            Part::Voter(_) => f.write_str("quorum was forced"),
             Part::Started if self.1 => f.write_str("the cluster was started"),
             Part::Started => f.write_str("the cluster was stopped"),
         }
@@ -68,7 +71,8 @@ impl LastChange {
                     .iter()
                     .any(|san| format!("{san}/{}", it.remote) == *own)
             }),
-            Part::Membership | Part::Service(_) | Part::Started => false,
+            Part::Service(name) => state.helpers.get(name).is_some_and(|it| it.host == *own),
+            Part::Membership | Part::Started | Part::Voter(_) => false,
         }
     }
 }
@@ -128,6 +132,14 @@ impl Goal {
         let state = loop {
             if matches!(host.needs_membership(), Err(Error::NotANode)) {
                 break None;
+            }
+            if let Some(Change(Part::Voter(old), _)) = self.last.as_ref().map(|it| &it.change)
+                && let Some(node) = host.node()
+            {
+                if node.member().voter().id().0 == *old {
+                    return Err(Error::Interrupted("quorum was not forced".to_owned()));
+                }
+                return Ok(());
             }
             if let Some(node) = host.node()
                 && { node.member().voter().watch().borrow().quorum }
@@ -189,6 +201,17 @@ mod tests {
         state
             .disks
             .insert("data".into(), serde_json::from_value(disk).unwrap());
+        let helper = serde_json::json!({"name": "nas", "host": "ab", "addresses": []});
+        state
+            .helpers
+            .insert("nas".into(), serde_json::from_value(helper).unwrap());
+        for (identity, is_own) in [("ab", true), ("cd", false)] {
+            let (change, identity) = (
+                Change(Part::Service("nas".into()), true),
+                Some(identity.to_owned()),
+            );
+            assert_eq!(LastChange { change, identity }.is_own(&state), is_own);
+        }
         let outcome = |part: &Part, identity: &str| {
             let (change, identity) = (Change(part.clone(), true), Some(identity.to_owned()));
             let (before, last) = (before.clone(), Some(LastChange { change, identity }));

@@ -13,6 +13,7 @@ use node::trust::Purpose;
 
 use crate::lifecycle::{self, NewCluster};
 use crate::members::{contact, look, name_as_helper};
+use crate::outcome::Part;
 use crate::site::{
     ADD_ADVICE, Service, leave_advice, node_of, release, services, services_of, unmanaged_sans,
 };
@@ -58,7 +59,7 @@ pub async fn create(
             .filter(Service::is_node)
             .map(|service| service.name),
     );
-    let portals = add_all(host, &node, guests, existing, progress).await;
+    let portals = add_all(host, &node, guests, existing, false, progress).await;
     if is_new {
         networks::mark_storage(&node, &portals, progress).await;
     }
@@ -127,7 +128,7 @@ pub async fn add(
         .iter()
         .map(|guest| guest.introduction.name.clone())
         .collect();
-    add_all(host, &node, guests, Vec::new(), progress).await;
+    add_all(host, &node, guests, Vec::new(), true, progress).await;
     Ok(names)
 }
 
@@ -150,11 +151,13 @@ async fn contact_all(host: &ClusterHost, tokens: &[&str]) -> Result<Vec<Guest>, 
 }
 
 /// Adds the guests, and the other services on the hosts of new nodes and of `nodes`. Returns the portals of all that were added.
+/// `is_last` says that no step follows this function.
 async fn add_all(
     host: &ClusterHost,
     node: &Node,
     guests: Vec<Guest>,
     mut nodes: Vec<String>,
+    is_last: bool,
     progress: &mut Progress,
 ) -> Vec<SocketAddr> {
     let (joining, others): (Vec<_>, Vec<_>) = guests
@@ -194,17 +197,29 @@ async fn add_all(
         }
     }
     let mut portals = Vec::new();
-    for (guest, host) in pending {
+    let count = pending.len();
+    for (index, (guest, host)) in pending.into_iter().enumerate() {
+        // Setting the witness would be a further step. A service on its own host may become the candidate.
+        let may_set_witness = look(node, |state| {
+            lacks_witness(state) && (host.is_none() || witness_candidate(state).is_some())
+        });
+        let is_last = is_last && index + 1 == count && !may_set_witness;
         portals.extend(&guest.introduction.portals);
-        add_service(node, guest, host, progress).await;
+        add_service(node, guest, host, is_last, progress).await;
     }
-    choose_witness(host, node, progress).await;
+    choose_witness(host, node, is_last, progress).await;
     networks::advise_on_bridges(node, progress);
     portals
 }
 
 /// `host` is the node that runs the service, if that is known.
-async fn add_service(node: &Node, mut guest: Guest, host: Option<String>, progress: &mut Progress) {
+async fn add_service(
+    node: &Node,
+    mut guest: Guest,
+    host: Option<String>,
+    is_last: bool,
+    progress: &mut Progress,
+) {
     let (role, fingerprint) = (
         guest.introduction.role.unwrap_or_default(),
         guest.fingerprint(),
@@ -231,6 +246,9 @@ async fn add_service(node: &Node, mut guest: Guest, host: Option<String>, progre
         && look(node, |state| {
             state.service(&name).is_some() && state.is_taken(&name, &fingerprint)
         });
+    if is_last {
+        progress.ends_with_new(Part::Service(name.clone()), fingerprint);
+    }
     let host = host.unwrap_or(own_name);
     let what = format!("add the {} service of {host}", role.name());
     let advice =
@@ -286,23 +304,24 @@ fn separate(state: &State, role: ServiceRole) -> impl Iterator<Item = Service> {
         .filter(move |service| service.role == role && is_apart(service))
 }
 
-/// Gives a cluster of several nodes a witness if it has none: a witness host, otherwise a separate SAN.
-async fn choose_witness(host: &ClusterHost, node: &Node, progress: &mut Progress) {
-    let (count, candidate) = look(node, |state| {
-        let candidate = separate(state, ServiceRole::Witness)
-            .chain(separate(state, ServiceRole::San))
-            .next();
-        (
-            if state.witness().is_some() {
-                0
-            } else {
-                state.nodes.len()
-            },
-            candidate,
-        )
-    });
-    match candidate {
-        Some(service) if count > 1 => {
+fn lacks_witness(state: &State) -> bool {
+    state.witness().is_none() && state.nodes.len() > 1
+}
+
+/// A witness host, otherwise a separate SAN.
+fn witness_candidate(state: &State) -> Option<Service> {
+    separate(state, ServiceRole::Witness)
+        .chain(separate(state, ServiceRole::San))
+        .next()
+}
+
+/// Gives a cluster of several nodes a witness if it has none.
+async fn choose_witness(host: &ClusterHost, node: &Node, is_last: bool, progress: &mut Progress) {
+    if !look(node, lacks_witness) {
+        return;
+    }
+    match look(node, witness_candidate) {
+        Some(service) => {
             let guest = async {
                 Ok::<_, StepError>(
                     contact(
@@ -315,6 +334,12 @@ async fn choose_witness(host: &ClusterHost, node: &Node, progress: &mut Progress
             };
             match guest.await {
                 Ok(mut guest) => {
+                    if is_last {
+                        progress.ends_with_new(
+                            Part::Witness(service.name.clone()),
+                            guest.fingerprint(),
+                        );
+                    }
                     guest.introduction.name = service.name;
                     witness::join(node, &guest, progress).await;
                 }
@@ -327,11 +352,11 @@ async fn choose_witness(host: &ClusterHost, node: &Node, progress: &mut Progress
                 }
             }
         }
-        None if count == 2 => progress.advise(
+        None if look(node, |state| state.nodes.len() == 2) => progress.advise(
             "add a witness: with only two hosts, the site stops if one particular host fails. Run \
              `sanctum site prepare --witness` on a third host, then `sanctum site add`",
         ),
-        _ => {}
+        None => {}
     }
 }
 

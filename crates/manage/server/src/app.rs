@@ -79,6 +79,7 @@ impl App {
             let checked = goal.check(self.cluster().clone());
             Box::pin(async { checked.await.map_err(host_ops::cluster_problem) })
         });
+        crate::disk_outcome::resume_tasks(self.tasks());
         self.tasks().fail_interrupted();
     }
 

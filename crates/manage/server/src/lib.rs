@@ -8,6 +8,7 @@
 mod app;
 mod certificate;
 mod console;
+mod disk_outcome;
 mod extract;
 mod forward;
 mod handler;

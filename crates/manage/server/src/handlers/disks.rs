@@ -13,6 +13,7 @@ use services::attachments::order_trouble;
 use tasks::{Running, blocking};
 
 use super::initiator::{no_attachment, view};
+use crate::disk_outcome::Goal;
 use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
@@ -148,7 +149,11 @@ async fn run(
             runtime.block_on(refresh(&own));
             own.initiator().supervisor.known()
         };
-        work(&disk, &known, &running).inspect(|()| own.audit(&by, &entry, None))
+        runtime.block_on(running.set_goal(&Goal::DiskWorkStarted));
+        work(&disk, &known, &running)?;
+        own.audit(&by, &entry, None);
+        runtime.block_on(running.set_goal(&Goal::DiskWorkFinished));
+        Ok(())
     };
     admin.tasks().spawn(task, |running| async {
         blocking(move || run(running)).await?

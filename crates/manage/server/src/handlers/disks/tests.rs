@@ -52,6 +52,7 @@ impl Scenario for Operation {
     async fn boot(&self, site: &Site, steps: Steps) -> (Self::Service, Tasks) {
         let admin = serving(&site.1.path().join("data")).await;
         let tasks = admin.tasks().clone();
+        crate::disk_outcome::resume_tasks(&tasks);
         tasks.fail_interrupted();
         ((admin, site.0.replace("/dev/", ""), steps), tasks)
     }

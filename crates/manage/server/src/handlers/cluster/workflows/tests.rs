@@ -146,3 +146,18 @@ fn restore_a_cluster() {
     });
     check(&Workflow::Restore(backup.into()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_task_says_whether_quorum_was_forced() {
+    let site = Workflow::Create.prepare().await;
+    let (app, _) = Workflow::Create.boot(&site, Steps::default()).await;
+    Workflow::Create.start(&app).await.unwrap();
+    let voter = app.node().unwrap().member().voter().id().0;
+    let mut goal = Goal::new(app.cluster());
+    goal.last = from_value(json!({"change": [{"voter": voter}, false]})).unwrap();
+    let error = goal.clone().check(app.cluster().clone()).await.unwrap_err();
+    assert!(error.to_string().contains("was not forced"), "{error}");
+    app.cluster().force().await.unwrap();
+    goal.check(app.cluster().clone()).await.unwrap();
+    Workflow::Create.stop(app).await;
+}
