@@ -26,10 +26,22 @@ pub async fn serving(dir: &Path) -> Admin {
     serving_with(dir, events).await
 }
 
+/// A child process of another thread can hold the lock of the previous service until it starts its program.
+async fn open_store(dir: &Path) -> Store {
+    let deadline = tokio::time::Instant::now() + BOUND;
+    loop {
+        match Store::open(dir) {
+            Err(settings::OpenError::InUse { .. }) if tokio::time::Instant::now() < deadline => {}
+            opened => return opened.unwrap(),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// As [`serving`], with the given event store.
 pub async fn serving_with(dir: &Path, events: events::Store) -> Admin {
     let data_dir = DataDir::make(dir).unwrap();
-    let store = Store::open(dir).unwrap();
+    let store = open_store(dir).await;
     if store.load().is_err() {
         let plan = store.propose(Document::default(), &|_| Ok(())).unwrap();
         store.commit(plan, "test", "first").unwrap();
