@@ -1,6 +1,7 @@
 //! Determines the outcome of the tasks that a stop of the service interrupted.
 
 use api::task::TaskKind;
+use api::view::DeviceState;
 use api::{Code, Problem, Result, problem};
 use iscsi_target::provision::{self};
 use san_config::Backing;
@@ -168,16 +169,22 @@ fn is_same(one: &Backing, other: &Backing) -> bool {
 }
 
 fn has_snapshots(ops: &SanOps, devices: &[String], name: &str) -> Result<bool> {
-    let live = ops.san().devices();
-    if let Some(closed) = live
-        .iter()
-        .find(|it| devices.contains(&it.name) && it.naa.is_empty())
-    {
-        return Err(problem!(Busy, "device {} is not open", closed.name));
-    }
     let is_complete = |device: &String| {
         snapshots::find(ops, device, name).is_ok_and(|it| it.state == SnapshotState::Complete)
     };
+    for live in ops
+        .san()
+        .devices()
+        .iter()
+        .filter(|it| devices.contains(&it.name))
+    {
+        // An RBD device lists no snapshots until it has loaded its state from Ceph.
+        let is_loading =
+            is_rbd(snapshots::service(ops)?, &live.name) && live.state != DeviceState::Ready;
+        if live.naa.is_empty() || (is_loading && !is_complete(&live.name)) {
+            return Err(problem!(Busy, "device {} is not open", live.name));
+        }
+    }
     Ok(devices.iter().all(is_complete))
 }
 

@@ -38,6 +38,8 @@ with Ceph(pathlib.Path(sys.argv[1])):
 enum Request {
     Create,
     Delete,
+    Snapshot,
+    DeleteSnapshot,
     Clone,
     Restore,
     RestoreInPlace,
@@ -77,7 +79,24 @@ async fn is_served(ops: &SanOps, device: &str) -> bool {
         .unwrap()
 }
 
+fn take_snapshot(ops: &SanOps) -> Started {
+    let new = body(json!({"devices": [name(ops, "disk")], "name": "one"}));
+    let task = snapshots::add(Admin::clone(ops), by(), new);
+    Box::pin(async { task.await.map(Some) })
+}
+
 impl OnCeph {
+    async fn write(&self, image: &str, text: &[u8]) {
+        let (image, mut data) = (
+            self.pool.open_image(image, false).unwrap(),
+            Buffer::zeroed(512),
+        );
+        data[..text.len()].copy_from_slice(text);
+        image.lock().unwrap();
+        image.write(0, 512, data).await.unwrap();
+        image.unlock().unwrap();
+    }
+
     fn naa(&self, image: &str) -> Value {
         let id = self.pool.open_image(image, true).unwrap().id().unwrap();
         let stored = self.pool.read_map(&ceph::lun_object(&id)).unwrap();
@@ -101,22 +120,15 @@ impl Scenario for OnCeph {
     async fn prepare(&self) -> TempDir {
         let site = TempDir::with_prefix_in("rbd", "/dev/shm").unwrap();
         let (ops, _) = self.boot(&site, Steps::default()).await;
-        let (disk, mut data) = (name(&ops, "disk"), Buffer::zeroed(512));
+        let disk = name(&ops, "disk");
         self.pool.create_image(&disk, MIB).unwrap();
-        let image = self.pool.open_image(&disk, false).unwrap();
-        data[..4].copy_from_slice(b"data");
-        image.lock().unwrap();
-        image.write(0, 512, data).await.unwrap();
-        image.unlock().unwrap();
-        drop(image);
+        self.write(&disk, b"data").await;
         let backing = json!({"kind": "rbd", "pool": "rbd", "ceph": {"conf": self.conf}});
         finish(&ops, add(&ops, "disk", &backing)).await;
         match self.request {
-            Request::Create | Request::Delete => {}
-            Request::Clone => {
-                let new = body(json!({"devices": [disk], "name": "one"}));
-                let task = snapshots::add(Admin::clone(&ops), by(), new);
-                finish(&ops, Box::pin(async { task.await.map(Some) })).await;
+            Request::Create | Request::Delete | Request::Snapshot => {}
+            Request::Clone | Request::DeleteSnapshot => {
+                finish(&ops, take_snapshot(&ops)).await;
             }
             Request::Restore | Request::RestoreInPlace => {
                 backups::add_repository(&ops, site.path()).await;
@@ -147,6 +159,10 @@ impl Scenario for OnCeph {
                 let how = body(json!({"delete_file": true}));
                 devices::remove(admin, disk, by(), how).await.map(|_| None)
             }
+            Request::Snapshot => take_snapshot(ops).await,
+            Request::DeleteSnapshot => snapshots::remove(admin, (disk, "one".into()), by())
+                .await
+                .map(|()| None),
             Request::Clone => {
                 let new = body(json!({"name": more}));
                 let started = devices::clone::add(admin, (disk, "one".into()), by(), new);
@@ -196,7 +212,12 @@ impl Scenario for OnCeph {
             assert!(problem.contains(&image), "{image} is left over: {problem}");
             self.pool.remove_image(&image).unwrap();
         }
-        all.join("; ")
+        let snapshot = ops.snapshots().into_iter().find(|it| it.name == "one");
+        format!(
+            "snapshot {:?}; {}",
+            snapshot.map(|it| it.state),
+            all.join("; ")
+        )
     }
 
     async fn stop(&self, ops: SanOps) {
@@ -234,8 +255,18 @@ fn create_delete_clone_and_restore() {
     if missing.is_empty() {
         let client = ceph::Client::connect(&conf, "admin", None).unwrap();
         std::thread::scope(|threads| {
-            use Request::{Clone, Create, Delete, Restore, RestoreInPlace};
-            for request in [Create, Delete, Clone, Restore, RestoreInPlace] {
+            use Request::{
+                Clone, Create, Delete, DeleteSnapshot, Restore, RestoreInPlace, Snapshot,
+            };
+            for request in [
+                Create,
+                Delete,
+                Snapshot,
+                DeleteSnapshot,
+                Clone,
+                Restore,
+                RestoreInPlace,
+            ] {
                 let (conf, pool) = (conf.clone(), client.pool("rbd").unwrap());
                 let thread = std::thread::Builder::new().name(format!("{request:?}"));
                 thread
