@@ -6,10 +6,7 @@ import ctypes
 import mmap
 import os
 import struct
-from collections.abc import Callable
 from pathlib import Path
-
-from harness import wait
 
 _DIRTY, _WRITEBACK, _HEAD, _TAIL = 1 << 4, 1 << 8, 1 << 15, 1 << 16
 _PRESENT, _FRAME = 1 << 63, (1 << 55) - 1
@@ -72,21 +69,12 @@ def _flags(file: int, frame: int) -> int:
         frame -= 1
 
 
-def expect_cached(path: Path, write: Callable[[], object]) -> None:
-    """Fails unless `write` leaves pages only in memory. It may be repeated: the kernel can write pages out at any time."""
-
-    def attempt() -> set[int]:
-        write()
-        return unstable(path)
-
-    wait.until("a write stays in memory", attempt)
-
-
 def check_usable(directory: Path) -> None:
     """Raises `CannotTell` where a write does not show, or a sync does not help (tmpfs)."""
     probe = directory / "probe"
     with probe.open("wb", buffering=0) as file:
-        written = any(file.write(bytes(mmap.PAGESIZE)) and unstable(probe) for _ in range(100))
+        file.write(bytes(mmap.PAGESIZE))
+        written = unstable(probe)
         os.fsync(file.fileno())
         synced = unstable(probe)
     probe.unlink()

@@ -144,6 +144,10 @@ ALONE = (
     "branch/test_demo.py::*",
     "branch/test_site.py::test_many_at_once_*",
     "shares/test_branch_link.py::test_long_simultaneous_*",
+    # They expect dirty pages, which the kernel writes out early while builds or other cases write much.
+    "wire/test_changes.py::test_what_is_said_to_be_stable_is",
+    "wire/test_changes.py::test_*_left_in_memory*",
+    "wire/test_told.py::test_write_cache_off",
     # They sync or drop the page cache of the whole machine, which other cases observe.
     "cluster/test_hosts.py::test_a_frozen_host_with_a_disk_loses_its_power",
     "export/test_fuse.py::test_errors_and_pauses_arrive_as_such",

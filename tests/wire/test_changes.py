@@ -227,7 +227,7 @@ def test_what_is_said_to_be_stable_is(context: Context) -> None:
             if mode != "write-back":
                 expect_equal(pages.unstable(image), set(), f"{mode}: pages only in memory after write {number}")
         if mode == "write-back":  # or this case could not fail
-            pages.expect_cached(image, lambda own=session: write(own, 0, pattern(4096)).good())
+            expect(pages.unstable(image), "a write in write-back stays in memory")
         session.run(scsi.synchronize_cache10()).good()
         expect_equal(pages.unstable(image), set(), f"{mode}: pages only in memory after SYNCHRONIZE CACHE")
         session.run(scsi.write10(2048, 8, fua=True), out=pattern(4096)).good()
@@ -244,7 +244,8 @@ def _left_in_memory(context: Context, stem: str) -> tuple[Target, Path]:
     target = disk(context, stem=stem, size=4 * MIB, cache="write-back", removable=True)
     image = context.server.path_of(target.luns[0].device)
     session = log_in(context, target)
-    pages.expect_cached(image, lambda: write(session, 0, pattern(4096)).good())
+    write(session, 0, pattern(4096)).good()
+    expect(pages.unstable(image), "a write in write-back stays in memory")
     session.connection.close()
     return target, image
 
@@ -281,16 +282,9 @@ def test_what_a_killed_service_left_in_memory_is_written_out(context: Context) -
     except pages.CannotTell as reason:
         raise Skip(str(reason)) from reason
     server = sanctum(context)
-    target, image = _left_in_memory(context, "killed")
+    _, image = _left_in_memory(context, "killed")
     server.kill()
-
-    def write_and_kill() -> None:
-        server.restart()
-        write(log_in(context, target), 0, pattern(4096)).good()
-        server.kill()
-
-    if not pages.unstable(image):
-        pages.expect_cached(image, write_and_kill)
+    expect(pages.unstable(image), "what the killed service had written stays in memory")
     server.restart()
     wait.until("nothing that is in memory alone", lambda: not pages.unstable(image), 10)
 

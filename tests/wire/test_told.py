@@ -100,7 +100,8 @@ def test_write_cache_off(context: Context) -> None:
     target = disk(context, stem="cache", size=8 * MIB, cache="write-back", path=path)
     session, other = log_in(context, target), log_in(context, target)
     expect(telling.write_cache(session), "write-back tells of a cache")
-    pages.expect_cached(path, lambda: write(session, 0, pattern(MIB)).good())
+    write(session, 0, pattern(MIB)).good()
+    expect(pages.unstable(path), "a write stays in memory")
     telling.set_write_cache(session, False, save=True).good()
     expect_equal(pages.unstable(path), set(), "pages only in memory after MODE SELECT")
     expect_equal(_codes(other), [(0x2A, 0x01)], "what others are told")
@@ -108,7 +109,10 @@ def test_write_cache_off(context: Context) -> None:
         write(writer, 64, pattern(4096)).good()
         expect_equal(pages.unstable(path), set(), "pages only in memory after a write")
     telling.set_write_cache(session, True).good()
-    pages.expect_cached(path, lambda: write(session, 128, pattern(MIB)).good())
+    # The kernel may write one out before it is looked at.
+    wait.until(
+        "a write stays in memory again", lambda: write(session, 128, pattern(MIB)).good() and pages.unstable(path)
+    )
     context.server.kill()
     context.server.restart()
     session = log_in(context, target)
