@@ -580,10 +580,8 @@ async fn a_slow_backup_does_not_hide_one_that_started_later() {
             fast.repository = repository.into();
             latest::remember(&node, &slow, first, None).await?;
             latest::remember(&node, &fast, second, None).await?;
-            latest::remember(&node, &slow, first, Some(first)).await?;
             assert_eq!(latest::of(&node, "mail"), Some((fast.repository, second)));
-            let later = second + jiff::SignedDuration::from_secs(1);
-            latest::remember(&node, &slow, first, Some(later)).await?;
+            latest::remember(&node, &slow, first, Some(first)).await?;
             assert_eq!(latest::of(&node, "mail"), None);
         }
         Ok(String::new())

@@ -32,8 +32,8 @@ pub(crate) async fn remember(
             all.insert(0, own.clone());
             all.truncate(LATEST_MAX);
         }
-        // A backup that started meanwhile stays the last one, unless this one may have the later snapshot.
-        all.retain(|it| it.0 != own.0 || *it == own || Some(it.2) >= created);
+        // If another backup started meanwhile, the clocks of nodes and SANs cannot tell which has the later snapshot.
+        all.retain(|it| it.0 != own.0 || *it == own);
         if let Some(entry) = all.iter_mut().find(|it| **it == own) {
             entry.2 = created.unwrap_or(start);
         }
