@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use boxed::JoinHandle;
 use cluster::events::{Code as Event, Note};
@@ -46,6 +46,7 @@ struct Inner {
     trouble: RwLock<Option<String>>,
     /// Held while this host becomes a node, or ends to be one.
     changing: tokio::sync::Mutex<()>,
+    first_voter: OnceLock<u64>,
     runtime: Handle,
     /// Opens the node anew when a setting asks for it.
     keeper: parking_lot::Mutex<Option<JoinHandle<()>>>,
@@ -106,6 +107,7 @@ impl ClusterHost {
             changed: watch::Sender::new(()),
             trouble: RwLock::default(),
             changing: tokio::sync::Mutex::default(),
+            first_voter: OnceLock::new(),
             runtime,
             keeper: parking_lot::Mutex::default(),
         }));
@@ -345,8 +347,16 @@ impl ClusterHost {
         left
     }
 
+    /// The voter ID that the node had when this process first opened it.
+    pub(crate) fn first_voter(&self) -> Option<u64> {
+        self.0.first_voter.get().copied()
+    }
+
     /// Shows a node to requests, and looks after it.
     fn keep(&self, node: Node) {
+        self.0
+            .first_voter
+            .get_or_init(|| node.member().voter().id().0);
         *self.0.node.write() = Some(node.clone());
         self.0.changed.send_replace(());
         *self.0.trouble.write() = None;
@@ -390,6 +400,9 @@ impl ClusterHost {
                 match Node::open(options.clone()).await {
                     Ok(Some(again)) => {
                         tracing::info!("restarted the cluster service on this node");
+                        inner
+                            .first_voter
+                            .get_or_init(|| again.member().voter().id().0);
                         *inner.node.write() = Some(again.clone());
                         inner.changed.send_replace(());
                         if let Some(trouble) = inner.trouble.write().take() {

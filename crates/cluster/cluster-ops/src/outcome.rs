@@ -134,9 +134,9 @@ impl Goal {
                 break None;
             }
             if let Some(Change(Part::Voter(old), _)) = self.last.as_ref().map(|it| &it.change)
-                && let Some(node) = host.node()
+                && let Some(voter) = host.first_voter()
             {
-                if node.member().voter().id().0 == *old {
+                if voter == *old {
                     return Err(Error::Interrupted("quorum was not forced".to_owned()));
                 }
                 return Ok(());

@@ -158,6 +158,10 @@ async fn an_interrupted_task_says_whether_quorum_was_forced() {
     let error = goal.clone().check(app.cluster().clone()).await.unwrap_err();
     assert!(error.to_string().contains("was not forced"), "{error}");
     app.cluster().force().await.unwrap();
+    // Quorum that is forced after the restart belongs to another task.
+    goal.clone().check(app.cluster().clone()).await.unwrap_err();
+    Workflow::Create.stop(app).await;
+    let (app, _) = Workflow::Create.boot(&site, Steps::default()).await;
     goal.check(app.cluster().clone()).await.unwrap();
     Workflow::Create.stop(app).await;
 }
