@@ -464,8 +464,10 @@ def test_long_changes_of_a_clone_cover_every_difference(group, features):
             chance.choice((disk.write, disk.unmap))(chance.randrange(0, SIZE, length), length)
 
 
-def test_long_the_next_owner_finishes_a_rollback(group):
+@pytest.mark.parametrize(("asked", "killed"), [("other", "owner"), ("other", "other"), ("owner", "owner")])
+def test_long_a_rollback_completes_when_a_gateway_is_killed(group, asked, killed):
     disk = Disk(group)
+    asked, killed = getattr(disk, asked), getattr(disk, killed)
     # RBD visits every object, so the rollback of a large image takes seconds.
     disk.owner.cli.run("device", "grow", disk.name, "64G")
     wait.until("the image grows", lambda: "64 GiB" in group.ceph.rbd("info", disk.name), SECONDS)
@@ -474,18 +476,33 @@ def test_long_the_next_owner_finishes_a_rollback(group):
     disk.snapshot("create", "mon")
     disk.write(0, MIB)
     disk.write(last, 512)
+
+    def task():
+        return [task for task in asked.cli.run("task", "list") if task["kind"] == "roll-back"][-1]
+
     with ThreadPoolExecutor() as pool:
-        rollback = pool.submit(disk.snapshot, "rollback", "mon")
+        rollback = pool.submit(asked.cli.run, "snapshot", "rollback", disk.name, "mon")
         wait.until("the rollback starts", lambda: disk.snapshot("show", "mon")["in_use"], SECONDS)
-        disk.owner.kill()
+        wait.until("the task reports progress", lambda: task()["total"], SECONDS)
+        killed.kill()
         try:
-            assert disk.snapshot("show", "mon")["in_use"]
-            rollback.result()
+            if killed is not asked:
+                assert disk.snapshot("show", "mon")["in_use"]
+                rollback.result()
+            else:
+                assert rollback.exception()
+                survivor = disk.other if killed is disk.owner else disk.owner
+                wait.until("the rollback ends", lambda: not survivor.cli.run("snapshot", "show", disk.name, "mon")["in_use"], SECONDS)
+                killed.start(SECONDS)
+                group.settle()
+            wait.until("the task ends", lambda: task()["state"] != "running", SECONDS)
+            assert task()["state"] == "done", task()
             assert disk.read() == model
             with disk.session() as session:
                 assert read(session, last // 512, 1) == bytes(512)
         finally:
-            disk.owner.start(SECONDS)
+            if killed is not asked:
+                killed.start(SECONDS)
     group.settle()
 
 

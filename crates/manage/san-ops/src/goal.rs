@@ -39,8 +39,8 @@ pub(crate) enum Goal {
     NoDevice(Box<Device>, Option<Image>),
     /// Each device has this snapshot.
     Snapshot { devices: Vec<String>, name: String },
-    /// A device is rolled back to a snapshot. True once that has begun: the data path finishes it after a restart.
-    RollBack(String, String, bool),
+    /// A rollback: the device, the snapshot, whether it has begun, and the device's rollback count at that time.
+    RollBack(String, String, bool, #[serde(default)] u64),
     /// This repository has a backup of each device, from a time within the range of milliseconds. The earlier backups
     /// with these IDs do not count.
     Backup(String, Vec<String>, RangeInclusive<i64>, Vec<String>),
@@ -87,14 +87,22 @@ pub(crate) async fn rollback(
     name: &str,
 ) -> Progress {
     let (running, san, runtime) = (running.clone(), san.clone(), Handle::current());
-    let goal = |has_begun| Goal::RollBack(device.to_owned(), name.to_owned(), has_begun);
-    running.set_goal(&goal(false)).await;
-    let (device, name, begun) = (device.to_owned(), Some(name.to_owned()), goal(true));
-    // Another gateway may roll an RBD image back, and its progress does not arrive on a blocking thread.
-    let is_stored = AtomicBool::new(is_rbd(&san, &device));
+    let (device, name, count) = (
+        device.to_owned(),
+        name.to_owned(),
+        san.rollback_count(device),
+    );
+    running
+        .set_goal(&Goal::RollBack(device.clone(), name.clone(), false, count))
+        .await;
+    // The first report of an RBD rollback follows its record, and arrives on a blocking thread.
+    let (is_rbd, is_stored) = (is_rbd(&san, &device), AtomicBool::new(false));
     Arc::new(move |done, total| {
-        if san.pending_rollback(&device) == name && !is_stored.swap(true, Relaxed) {
-            runtime.block_on(running.set_goal(&begun));
+        let has_begun = is_rbd || san.pending_rollback(&device).as_ref() == Some(&name);
+        if has_begun && !is_stored.swap(true, Relaxed) {
+            let count = san.rollback_count(&device);
+            let goal = Goal::RollBack(device.clone(), name.clone(), true, count);
+            runtime.block_on(running.set_goal(&goal));
         }
         running.progress(done, total)
     })

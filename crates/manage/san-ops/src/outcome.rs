@@ -15,6 +15,8 @@ use crate::devices::restore::finish_replacement;
 use crate::goal::{Goal, Image, is_rbd, rbd_name, rbd_note};
 use crate::{SanOps, limits, pools, snapshots};
 
+const CHECK_ROLLBACK: &str = "see `sanctum health` and `sanctum event list`";
+
 /// Ends the interrupted tasks of this crate in the background.
 pub fn resume_tasks(ops: &SanOps) {
     ops.tasks()
@@ -22,7 +24,10 @@ pub fn resume_tasks(ops: &SanOps) {
 }
 
 pub(crate) async fn check(ops: SanOps, goal: Goal, running: Running) -> Result<()> {
+    let on_rbd = |device: &String| snapshots::service(&ops).is_ok_and(|san| is_rbd(san, device));
     let is_in_ceph = match &goal {
+        Goal::RollBack(device, ..) => on_rbd(device),
+        Goal::Snapshot { devices, .. } => devices.iter().any(on_rbd),
         Goal::Device(_, backing) | Goal::Replaced(_, backing) => backing.is_rbd(),
         Goal::NoDevice(device, _) => device.backing.is_rbd(),
         _ => false,
@@ -106,15 +111,13 @@ async fn is_reached(ops: SanOps, goal: Goal, running: Running) -> Result<bool> {
             }
             return rbd_left(&device.backing).map(deleted).map_or(Ok(true), Err);
         }
-        Goal::RollBack(of, name, begun) => {
-            rolled_back(&ops, of, &name, begun).await.map(|()| true)?
+        Goal::RollBack(device, name, has_begun, count) => {
+            await_snapshots(&ops, std::slice::from_ref(&device), &name).await?;
+            let resumed = snapshots::service(&ops)?.await_rollback(&device, &name, count);
+            let unclear = |error| unknown(problem!(Refused, "{error}")).next(CHECK_ROLLBACK);
+            resumed.await.map_err(unclear)? || has_begun
         }
-        Goal::Snapshot { devices, name } => {
-            let state = || async { has_snapshots(&ops, &devices, &name) };
-            retry(Code::Busy, limits::DEVICE_OPEN_WAIT, state)
-                .await
-                .map_err(unknown)?
-        }
+        Goal::Snapshot { devices, name } => await_snapshots(&ops, &devices, &name).await?,
         Goal::Backup(repository, devices, created, earlier) => {
             let (mut made, now) = (list(repository).await?, jiff::Timestamp::now());
             made.retain(|it| it.host == current.document.service.name && !it.damaged);
@@ -134,26 +137,12 @@ async fn is_reached(ops: SanOps, goal: Goal, running: Running) -> Result<bool> {
     })
 }
 
-/// Waits while the data path resumes a rollback.
-async fn rolled_back(ops: &SanOps, device: String, name: &str, has_begun: bool) -> Result<()> {
-    let (san, devices) = (snapshots::service(ops)?, [device]);
-    let is_open = || async { has_snapshots(ops, &devices, name) };
-    retry(Code::Busy, limits::DEVICE_OPEN_WAIT, is_open)
+/// Waits until the devices are open. Returns whether each has the snapshot.
+async fn await_snapshots(ops: &SanOps, devices: &[String], name: &str) -> Result<bool> {
+    let state = || async { has_snapshots(ops, devices, name) };
+    retry(Code::Busy, limits::DEVICE_OPEN_WAIT, state)
         .await
-        .map_err(unknown)?;
-    let ([device], mut ticks) = (&devices, tasks::ticks(limits::VM_SNAPSHOT_POLL));
-    while san.is_restoring(device) {
-        ticks.tick().await;
-    }
-
-    let elsewhere = problem!(Internal, "another gateway may have finished it");
-    let unfinished = problem!(Refused, "the rollback of device {device} is unfinished");
-    match san.pending_rollback(device) {
-        Some(_) => Err(unfinished.next("see `sanctum health`")),
-        None if has_begun || san.last_rollback(device).as_deref() == Some(name) => Ok(()),
-        None if is_rbd(san, device) => Err(unknown(elsewhere).next("see `sanctum event list`")),
-        None => Err(tasks::interrupted()),
-    }
+        .map_err(unknown)
 }
 
 fn rbd_left(backing: &Backing) -> Option<Problem> {

@@ -133,8 +133,8 @@ pub const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(2);
 pub const SNAPSHOT_GROUP_MAX: usize = 64;
 /// Longest pause of an RBD device's I/O for a snapshot. Then the snapshot fails and I/O continues.
 pub const RBD_PAUSE_MAX: Duration = Duration::from_secs(8);
-/// Interval at which a gateway asks an RBD device's owner for the progress of a rollback.
-pub const RBD_ROLLBACK_POLL: Duration = Duration::from_millis(250);
+/// Interval at which the progress of a rollback is read.
+pub const ROLLBACK_POLL: Duration = Duration::from_millis(250);
 /// Time that a rollback task waits for a new owner to resume the rollback.
 pub const RBD_ROLLBACK_STALL_MAX: Duration = Duration::from_secs(20);
 /// Size of the reserve file of a device with snapshots. It is released to delete snapshots on a full file system.

@@ -40,6 +40,7 @@ enum Request {
     Delete,
     Snapshot,
     DeleteSnapshot,
+    RollBack,
     Clone,
     Restore,
     RestoreInPlace,
@@ -127,7 +128,7 @@ impl Scenario for OnCeph {
         finish(&ops, add(&ops, "disk", &backing)).await;
         match self.request {
             Request::Create | Request::Delete | Request::Snapshot => {}
-            Request::Clone | Request::DeleteSnapshot => {
+            Request::Clone | Request::DeleteSnapshot | Request::RollBack => {
                 finish(&ops, take_snapshot(&ops)).await;
             }
             Request::Restore | Request::RestoreInPlace => {
@@ -136,6 +137,9 @@ impl Scenario for OnCeph {
             }
         }
         self.stop(ops).await;
+        if self.request == Request::RollBack {
+            self.write(&disk, b"next").await;
+        }
         site
     }
 
@@ -163,6 +167,9 @@ impl Scenario for OnCeph {
             Request::DeleteSnapshot => snapshots::remove(admin, (disk, "one".into()), by())
                 .await
                 .map(|()| None),
+            Request::RollBack => snapshots::roll_back(admin, (disk, "one".into()), by())
+                .await
+                .map(Some),
             Request::Clone => {
                 let new = body(json!({"name": more}));
                 let started = devices::clone::add(admin, (disk, "one".into()), by(), new);
@@ -256,13 +263,14 @@ fn create_delete_clone_and_restore() {
         let client = ceph::Client::connect(&conf, "admin", None).unwrap();
         std::thread::scope(|threads| {
             use Request::{
-                Clone, Create, Delete, DeleteSnapshot, Restore, RestoreInPlace, Snapshot,
+                Clone, Create, Delete, DeleteSnapshot, Restore, RestoreInPlace, RollBack, Snapshot,
             };
             for request in [
                 Create,
                 Delete,
                 Snapshot,
                 DeleteSnapshot,
+                RollBack,
                 Clone,
                 Restore,
                 RestoreInPlace,

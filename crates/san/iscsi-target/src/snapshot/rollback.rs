@@ -10,14 +10,14 @@ use jiff::Timestamp;
 use lun::{LogicalUnit, Overdue};
 use san_config::snapshot::{SnapshotInfo, SnapshotState};
 use scsi::Medium;
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
 
 use super::claims::Operation;
 use super::error::{ErrorKind, Result, refuse};
 use super::usage::{check_growth, rollback_growth};
 use super::{NewSnapshot, Progress, on_thread};
 use crate::apply::to_the_end;
-use crate::limits::SNAPSHOT_WAIT_MAX;
+use crate::limits::{ROLLBACK_POLL, SNAPSHOT_WAIT_MAX};
 use crate::notice::Notice;
 use crate::provision::Fault;
 use crate::service::{Service, ServiceError, failed, not_switched};
@@ -143,13 +143,58 @@ impl Service {
         self.unit(device).ok()?.snapshots.pending_rollback()
     }
 
-    /// Like [`Self::pending_rollback`], or else the snapshot of the last rollback since the device was opened.
-    pub fn last_rollback(&self, device: &str) -> Option<String> {
-        self.unit(device).ok()?.snapshots.last_rollback()
+    /// The number of rollbacks that any gateway has started. Zero unless the device is in Ceph.
+    pub fn rollback_count(&self, device: &str) -> u64 {
+        self.unit(device)
+            .map_or(0, |unit| unit.snapshots.rbd_rollback_count())
+    }
+
+    /// Another gateway can replace a failed rollback with one to another snapshot.
+    pub(super) fn check_no_later_rollback(
+        &self,
+        device: &str,
+        name: &str,
+        count: u64,
+    ) -> Result<()> {
+        if self.rollback_count(device) == count {
+            return Ok(());
+        }
+        let message =
+            format!("device {device} was rolled back, but perhaps not to snapshot {name}");
+        refuse(ErrorKind::Failed, message)
+    }
+
+    /// After a restart, waits for a resumed rollback. Returns whether this process rolled the device back to `name`.
+    /// If not, no rollback has started since [`Self::rollback_count`] returned `count`.
+    ///
+    /// # Errors
+    /// If a rollback is unfinished, the device's owner does not respond, or another rollback may have run.
+    #[boxed::future]
+    pub async fn await_rollback(&self, device: &str, name: &str, count: u64) -> Result<bool> {
+        if self.is_rbd(device) {
+            self.follow_rbd_rollback(device, Arc::new(|_, _| true))
+                .await?;
+        }
+        let mut polls = interval(ROLLBACK_POLL);
+        while self.is_restoring(device) {
+            polls.tick().await;
+        }
+        let snapshots = &self.unit(device)?.snapshots;
+        if snapshots.pending_rollback().is_some() {
+            return refuse(
+                ErrorKind::Failed,
+                format!("the rollback of device {device} is unfinished"),
+            );
+        }
+        if snapshots.last_rollback().as_deref() == Some(name) {
+            return Ok(true);
+        }
+        self.check_no_later_rollback(device, name, count)
+            .map(|()| false)
     }
 
     /// Whether this host is rolling a device back now.
-    pub fn is_restoring(&self, device: &str) -> bool {
+    fn is_restoring(&self, device: &str) -> bool {
         self.shared().claims.on_device(device) == Some(Operation::Rollback)
     }
 

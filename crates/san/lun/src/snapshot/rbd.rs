@@ -92,6 +92,11 @@ impl Snapshots {
         !self.state.lock().catalogue.rbd.snapshots.is_empty()
     }
 
+    /// The number of RBD rollbacks that any gateway has started. No I/O.
+    pub fn rbd_rollback_count(&self) -> u64 {
+        self.state.lock().catalogue.rbd.rollbacks
+    }
+
     /// The done and total bytes of the last RBD rollback on this gateway. No I/O.
     pub fn rollback_progress(&self) -> (u64, u64) {
         self.state.lock().rollback_progress
@@ -301,8 +306,7 @@ impl Owner<'_> {
         let size = self.image.size()?;
         let (id, size) = self.update(|catalogue| {
             let id = catalogue.complete(name)?.id;
-            catalogue.rollback = Some(name.to_owned());
-            catalogue.rbd.rollbacks += 1;
+            catalogue.begin_rollback(name);
             catalogue.rbd.size_at_rollback = size.max(catalogue.rbd.size_at_rollback);
             Ok((id, catalogue.rbd.size_at_rollback))
         })?;
@@ -321,6 +325,7 @@ impl Owner<'_> {
         if self.image.size()? < size {
             self.image.grow(size)?;
         }
+        self.unit.snapshots.state.lock().rolled_back = Some(name.to_owned());
         self.update(|catalogue| {
             (catalogue.rollback, catalogue.rbd.size_at_rollback) = (None, 0);
             Ok(())

@@ -8,12 +8,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, interval};
 
 use super::Request;
-use crate::limits::{RBD_ROLLBACK_POLL, RBD_ROLLBACK_STALL_MAX};
+use crate::limits::{RBD_ROLLBACK_STALL_MAX, ROLLBACK_POLL};
 use crate::service::Service;
-use crate::snapshot::Progress;
 use crate::snapshot::claims::Operation;
 use crate::snapshot::error::{ErrorKind, Result, refuse};
 use crate::snapshot::rollback::newest_safety_snapshot;
+use crate::snapshot::{Progress, on_thread};
 
 impl Service {
     pub(in crate::snapshot) async fn roll_back_rbd(
@@ -29,11 +29,25 @@ impl Service {
             None => Request::StartRollback(name.to_owned()),
         };
         let safety = self.ask_owner(device, start).await?;
-        let (mut polls, mut last_running) = (interval(RBD_ROLLBACK_POLL), Instant::now());
+        // The first report tells the caller that the rollback is recorded.
+        let (first, count) = (Arc::clone(&progress), self.rollback_count(device));
+        on_thread(move || Ok(first(0, 0))).await?;
+        self.follow_rbd_rollback(device, progress).await?;
+        self.check_no_later_rollback(device, name, count)?;
+        Ok(safety)
+    }
+
+    /// Waits until the device's owner has no running or unfinished rollback.
+    pub(in crate::snapshot) async fn follow_rbd_rollback(
+        &self,
+        device: &str,
+        progress: Progress,
+    ) -> Result<()> {
+        let (mut polls, mut last_running) = (interval(ROLLBACK_POLL), Instant::now());
         loop {
             polls.tick().await;
             match self.ask_owner(device, Request::RollbackProgress).await {
-                Ok(None) => return Ok(safety),
+                Ok(None) => return Ok(()),
                 Ok(Some((done, total))) => {
                     progress(done, total);
                     last_running = Instant::now();

@@ -131,6 +131,15 @@ impl Catalogue {
         Ok(entry)
     }
 
+    /// A resumed rollback keeps its number, by which its task recognizes it, unless a snapshot has that number too.
+    pub(super) fn begin_rollback(&mut self, name: &str) {
+        let is_new = self.rollback.replace(name.to_owned()).as_deref() != Some(name);
+        let rbd = &mut self.rbd;
+        if is_new || rbd.snapshots.iter().any(|it| it.rollbacks == rbd.rollbacks) {
+            rbd.rollbacks += 1;
+        }
+    }
+
     /// After an error, the catalogue must be discarded.
     pub(super) fn apply(
         &mut self,
@@ -215,5 +224,25 @@ impl Catalogue {
             Change::ReleaseBase { holder: None } => self.rbd.bases.clear(),
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_resumed_rollback_without_a_newer_snapshot_keeps_its_number() {
+        let mut catalogue = Catalogue::default();
+        for (name, count) in [("mon", 1), ("mon", 1), ("tue", 2)] {
+            catalogue.begin_rollback(name);
+            assert_eq!(catalogue.rbd.rollbacks, count);
+        }
+        let (id, size) = (CheckpointId::random(), 512);
+        catalogue
+            .change(Change::Begin { id, size }, Timestamp::UNIX_EPOCH)
+            .unwrap();
+        catalogue.begin_rollback("tue");
+        assert_eq!(catalogue.rbd.rollbacks, 3);
     }
 }
