@@ -1,9 +1,9 @@
 //! The SAN's side of a cluster disk: grants a LUN to a cluster and accepts changes of its owner.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use api::config::{AccessRule, ChapAccount, LunMapping};
+use api::config::{AccessRule, ChapAccount, LunMapping, Target};
 use api::{Code, Problem, Result, problem};
 use changes::{By, errors};
 use iscsi_target::{Enrolment, ServiceError, Signed};
@@ -62,7 +62,7 @@ pub async fn disk(
             .join(grant.membership.clone())
             .map_err(|error| tasks::internal(&error))?;
     }
-    let portals = portals_of(ops, &grant.target, &[])?;
+    let portals = portals_of(ops, &grant.target)?;
     let told = |secret: &SecretString| Sealed(secret.expose_secret().as_bytes().to_vec().into());
     Ok(DiskGranted {
         target: Some(grant.target.clone()),
@@ -116,13 +116,13 @@ pub(super) async fn join_as_san(ops: &SanOps, membership: Membership) -> Result<
 pub fn portals(ops: &SanOps, known: &[TargetPortals]) -> Result<SanAddresses> {
     let known = known.iter().take(cluster::limits::DISKS_MAX);
     let current = ops.current()?;
-    let is_shared = |name: &String| {
-        let mut targets = current.document.iscsi.targets.iter();
-        targets.any(|target| target.shared && target.name.eq_ignore_ascii_case(name))
-    };
+    let all = current.document.iscsi.targets.iter();
+    let all = BTreeMap::from_iter(all.map(|it| (it.name.to_ascii_lowercase(), it)));
+    let find = |name: &String| all.get(&name.to_ascii_lowercase()).copied();
+    let is_shared = |name: &String| find(name).is_some_and(|target| target.shared);
     let targets = known.clone().map(|one| one.target.clone());
     let shared = targets.filter(is_shared).collect();
-    let portals = known.map(|one| portals_of(ops, &one.target, &one.portals));
+    let portals = known.map(|one| addresses(ops, find(&one.target), &one.portals));
     Ok(SanAddresses {
         listen: ops.cluster().options().listen,
         portals: portals.collect::<Result<_, _>>()?,
@@ -131,18 +131,21 @@ pub fn portals(ops: &SanOps, known: &[TargetPortals]) -> Result<SanAddresses> {
     })
 }
 
-/// The addresses at which nodes reach a target. A portal that is down for now stays in the list if it is `known`.
-pub(super) fn portals_of(
+/// The addresses at which nodes reach a target.
+pub(super) fn portals_of(ops: &SanOps, name: &str) -> Result<Vec<SocketAddr>> {
+    let current = ops.current()?;
+    let mut all = current.document.iscsi.targets.iter();
+    addresses(ops, all.find(|it| it.name.eq_ignore_ascii_case(name)), &[])
+}
+
+/// A portal that is down for now stays in the list if it is `known`.
+fn addresses(
     ops: &SanOps,
-    target: &str,
+    target: Option<&Target>,
     known: &[SocketAddr],
 ) -> Result<Vec<SocketAddr>> {
     let current = ops.current()?;
     let (iscsi, listen) = (&current.document.iscsi, &current.document.service.listen);
-    let target = iscsi
-        .targets
-        .iter()
-        .find(|one| one.name.eq_ignore_ascii_case(target));
     let live = ops.san().portals();
     let portals = iscsi
         .portals

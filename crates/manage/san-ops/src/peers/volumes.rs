@@ -70,7 +70,7 @@ async fn granted(ops: &SanOps, pool: &Pool, id: &str) -> Result<Granted> {
             .map(|secret| Sealed(secret.into_bytes().into()))
             .ok_or_else(incomplete)
     };
-    let portals = portals_of(ops, &place.target, &[])?;
+    let portals = portals_of(ops, &place.target)?;
     if portals.is_empty() {
         let what = format!("the SAN of pool {} has no listening portal", pool.name);
         return Err(Problem::new(Code::Refused, what)
