@@ -26,6 +26,8 @@ export default defineConfig({
     assetsInlineLimit: 0,
     // Of all that the page is made of: it is given on with the page.
     license: { fileName: "licences.txt" },
+    // One script and one style sheet load faster than dozens.
+    rolldownOptions: { output: { codeSplitting: { groups: [{ name: "main", tags: ["$initial"] }] } } },
     chunkSizeWarningLimit: 1500,
     reportCompressedSize: false,
   },

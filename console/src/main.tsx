@@ -1,10 +1,11 @@
 import "@patternfly/react-core/dist/styles/base.css";
-import "./console.css";
 import { QueryClient, QueryClientProvider } from "@tanstack/react-query";
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
+import { prefetch } from "./api/prefetch";
 import { App } from "./app";
 import { NotesAbove } from "./parts/act";
+import "./console.css";
 
 const queries = new QueryClient({
   defaultOptions: {
@@ -12,6 +13,7 @@ const queries = new QueryClient({
     queries: { retry: false, staleTime: 1000, refetchOnWindowFocus: true },
   },
 });
+prefetch(queries);
 
 const root = document.getElementById("root");
 if (root) {

@@ -1,13 +1,18 @@
 /** Every page, by the part of the navigation that it is in. To add one is to add a line here, and a file for it. */
 
-import { type ComponentType, type LazyExoticComponent, lazy } from "react";
+import { type ComponentType, lazy } from "react";
 import type { Role, Schemas } from "./api/client";
+// The pages that most visits start with, and those that they import, are part of the first download.
+import Cluster from "./pages/cluster";
+import General from "./pages/general";
+import Machines from "./pages/machines";
+import Validation from "./pages/validation";
 
 export interface Page {
   /** After the `#` of the address. What comes behind it is the page's own. */
   path: string;
   title: string;
-  view: LazyExoticComponent<ComponentType>;
+  view: ComponentType;
   /** The manual page that the Help link opens, without ".md". */
   help?: string;
   /** Who sees it in the navigation; everybody unless said. */
@@ -28,7 +33,7 @@ const BRANCH: Page["of"] = ["branch"];
 
 export const pages: Record<string, Page[]> = {
   Host: [
-    { path: "/", title: "Dashboard", help: "health", view: lazy(() => import("./pages/general")) },
+    { path: "/", title: "Dashboard", help: "health", view: General },
     { path: "/site", on: "site", title: "Site", help: "site", view: lazy(() => import("./pages/site")) },
     {
       path: "/performance",
@@ -182,7 +187,7 @@ export const pages: Record<string, Page[]> = {
       on: "site",
       title: "Cluster",
       help: "cluster",
-      view: lazy(() => import("./pages/cluster")),
+      view: Cluster,
       of: DISKS,
     },
     {
@@ -190,7 +195,7 @@ export const pages: Record<string, Page[]> = {
       on: "site",
       title: "Virtual machines",
       help: "vms",
-      view: lazy(() => import("./pages/machines")),
+      view: Machines,
       of: DISKS,
     },
     {
@@ -222,7 +227,7 @@ export const pages: Record<string, Page[]> = {
       on: "site",
       title: "Validation",
       help: "cluster",
-      view: lazy(() => import("./pages/validation")),
+      view: Validation,
       of: DISKS,
     },
   ],

@@ -10,10 +10,25 @@ const REFRESH = 500;
 /** Between two tries to reach a service that does not answer. */
 const PAUSE = 2000;
 
+/** Milliseconds for which background requests leave the network and the CPU to the first page. */
+const STARTUP = 1000;
+
+/** False while the first page loads. */
+export function useSettled(): boolean {
+  const [isSettled, setSettled] = useState(false);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(true), STARTUP);
+    return () => clearTimeout(timer);
+  }, []);
+  return isSettled;
+}
+
 /** Whether the service answers. */
 export function useLive(queries: QueryClient): boolean {
+  const isSettled = useSettled();
   const [connected, setConnected] = useState(true);
   useEffect(() => {
+    if (!isSettled) return undefined;
     const ended = new AbortController();
     let refresh: ReturnType<typeof setTimeout> | undefined;
     const changed = () => {
@@ -27,7 +42,7 @@ export function useLive(queries: QueryClient): boolean {
       ended.abort();
       clearTimeout(refresh);
     };
-  }, [queries]);
+  }, [queries, isSettled]);
   return connected;
 }
 

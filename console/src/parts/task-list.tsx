@@ -3,6 +3,7 @@
 import { Alert, Button, Label, Modal, ModalBody, ModalHeader } from "@patternfly/react-core";
 import { useState } from "react";
 import { api, client, type Schemas } from "../api/client";
+import { useSettled } from "../api/live";
 import { answerOf, useAct } from "./act";
 import { Details } from "./details";
 import { type Column, Listing } from "./listing";
@@ -57,7 +58,8 @@ const rowsOf = (hosts: Schemas["HostTasks"][]) =>
 
 export function TaskList() {
   const [isOpen, setOpen] = useState(false);
-  const hosts = api.useQuery("get", "/api/v1/hosts/tasks", {}, { refetchInterval: isOpen ? 1000 : 10_000 });
+  const enabled = useSettled() || isOpen;
+  const hosts = api.useQuery("get", "/api/v1/hosts/tasks", {}, { enabled, refetchInterval: isOpen ? 1000 : 10_000 });
   const operator = useMay("operator");
   const act = useAct();
   const running = rowsOf(hosts.data ?? []).filter(({ state }) => state === "running").length;
