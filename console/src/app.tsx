@@ -41,7 +41,8 @@ export function App() {
   const queries = useQueryClient();
   const [known, setKnown] = useState(guard.isKept());
   const session = api.useQuery("get", "/api/v1/session", {}, { enabled: known, ...untilAnswered });
-  useEffect(() => {
+  // A prefetched request may get its 401 before an ordinary effect runs.
+  useLayoutEffect(() => {
     // A late 401 must not clear the query that the sign-in page waits for.
     if (!known) return undefined;
     const signedOut = () => {

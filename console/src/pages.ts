@@ -3,6 +3,7 @@
 import { type ComponentType, lazy } from "react";
 import type { Role, Schemas } from "./api/client";
 // The pages that most visits start with, and those that they import, are part of the first download.
+// They may read `pages` only while they render.
 import Cluster from "./pages/cluster";
 import General from "./pages/general";
 import Machines from "./pages/machines";

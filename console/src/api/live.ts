@@ -13,7 +13,7 @@ const PAUSE = 2000;
 /** Milliseconds for which background requests leave the network and the CPU to the first page. */
 const STARTUP = 1000;
 
-/** False while the first page loads. */
+/** False for `STARTUP` milliseconds after mounting. */
 export function useSettled(): boolean {
   const [isSettled, setSettled] = useState(false);
   useEffect(() => {

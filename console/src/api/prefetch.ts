@@ -8,6 +8,7 @@ export function prefetch(queries: QueryClient) {
   if (guard.isKept() && !target) request(queries).catch(() => undefined);
 }
 
+/** The arguments form the query keys, so they must match those of the components. */
 async function request(queries: QueryClient) {
   await queries.fetchQuery(api.queryOptions("get", "/api/v1/session", {}));
   void queries.prefetchQuery(api.queryOptions("get", "/api/v1/site", {}));
