@@ -464,26 +464,31 @@ def test_long_changes_of_a_clone_cover_every_difference(group, features):
             chance.choice((disk.write, disk.unmap))(chance.randrange(0, SIZE, length), length)
 
 
-@pytest.mark.parametrize(("asked", "killed"), [("other", "owner"), ("other", "other"), ("owner", "owner")])
-def test_long_a_rollback_completes_when_a_gateway_is_killed(group, asked, killed):
+def large_disk(group):
     disk = Disk(group)
-    asked, killed = getattr(disk, asked), getattr(disk, killed)
     # RBD visits every object, so the rollback of a large image takes seconds.
     disk.owner.cli.run("device", "grow", disk.name, "64G")
     wait.until("the image grows", lambda: "64 GiB" in group.ceph.rbd("info", disk.name), SECONDS)
     group.ceph.rbd("feature", "disable", disk.name, "object-map")
+    return disk
+
+
+def last_rollback(gateway):
+    return [task for task in gateway.cli.run("task", "list") if task["kind"] == "roll-back"][-1]
+
+
+@pytest.mark.parametrize(("asked", "killed"), [("other", "owner"), ("other", "other"), ("owner", "owner")])
+def test_long_a_rollback_completes_when_a_gateway_is_killed(group, asked, killed):
+    disk = large_disk(group)
+    asked, killed = getattr(disk, asked), getattr(disk, killed)
     model, last = disk.read(), (64 << 30) - 512
     disk.snapshot("create", "mon")
     disk.write(0, MIB)
     disk.write(last, 512)
-
-    def task():
-        return [task for task in asked.cli.run("task", "list") if task["kind"] == "roll-back"][-1]
-
     with ThreadPoolExecutor() as pool:
         rollback = pool.submit(asked.cli.run, "snapshot", "rollback", disk.name, "mon")
         wait.until("the rollback starts", lambda: disk.snapshot("show", "mon")["in_use"], SECONDS)
-        wait.until("the task reports progress", lambda: task()["total"], SECONDS)
+        wait.until("the task reports progress", lambda: last_rollback(asked)["total"], SECONDS)
         killed.kill()
         try:
             if killed is not asked:
@@ -495,8 +500,8 @@ def test_long_a_rollback_completes_when_a_gateway_is_killed(group, asked, killed
                 wait.until("the rollback ends", lambda: not survivor.cli.run("snapshot", "show", disk.name, "mon")["in_use"], SECONDS)
                 killed.start(SECONDS)
                 group.settle()
-            wait.until("the task ends", lambda: task()["state"] != "running", SECONDS)
-            assert task()["state"] == "done", task()
+            wait.until("the task ends", lambda: last_rollback(asked)["state"] != "running", SECONDS)
+            assert last_rollback(asked)["state"] == "done", last_rollback(asked)
             assert disk.read() == model
             with disk.session() as session:
                 assert read(session, last // 512, 1) == bytes(512)
@@ -504,6 +509,27 @@ def test_long_a_rollback_completes_when_a_gateway_is_killed(group, asked, killed
             if killed is not asked:
                 killed.start(SECONDS)
     group.settle()
+
+
+def test_long_an_interrupted_rollback_is_no_success_after_another_one(group):
+    disk = large_disk(group)
+    disk.snapshot("create", "mon")
+    disk.write(0, MIB)
+    disk.snapshot("create", "tue")
+    with ThreadPoolExecutor() as pool:
+        pool.submit(disk.snapshot, "rollback", "mon")
+        wait.until("the rollback starts", lambda: disk.snapshot("show", "mon")["in_use"], SECONDS)
+        wait.until("the task reports progress", lambda: last_rollback(disk.other)["total"], SECONDS)
+        disk.other.kill()
+    try:
+        run = disk.owner.cli.run
+        wait.until("the rollback ends", lambda: not run("snapshot", "show", disk.name, "mon")["in_use"], SECONDS)
+        run("snapshot", "rollback", disk.name, "tue")
+    finally:
+        disk.other.start(SECONDS)
+    group.settle()
+    wait.until("the task ends", lambda: last_rollback(disk.other)["state"] != "running", SECONDS)
+    assert "another rollback" in str(last_rollback(disk.other)["problem"])
 
 
 def test_long_the_lease_of_a_dead_gateway_expires(group):

@@ -143,37 +143,23 @@ impl Service {
         self.unit(device).ok()?.snapshots.pending_rollback()
     }
 
-    /// The number of rollbacks that any gateway has started. Zero unless the device is in Ceph.
+    /// The number of the last rollback on any gateway. Zero unless the device is in Ceph.
     pub fn rollback_count(&self, device: &str) -> u64 {
         self.unit(device)
-            .map_or(0, |unit| unit.snapshots.rbd_rollback_count())
+            .map_or(0, |unit| unit.snapshots.last_rbd_rollback().0)
     }
 
-    /// Another gateway can replace a failed rollback with one to another snapshot.
-    pub(super) fn check_no_later_rollback(
-        &self,
-        device: &str,
-        name: &str,
-        count: u64,
-    ) -> Result<()> {
-        if self.rollback_count(device) == count {
-            return Ok(());
-        }
-        let message =
-            format!("device {device} was rolled back, but perhaps not to snapshot {name}");
-        refuse(ErrorKind::Failed, message)
-    }
-
-    /// After a restart, waits for a resumed rollback. Returns whether this process rolled the device back to `name`.
-    /// If not, no rollback has started since [`Self::rollback_count`] returned `count`.
+    /// After a restart, waits for a resumed rollback. Returns whether one to `name` ran since the restart.
+    /// `count` is the last result of [`Self::rollback_count`] before the restart.
     ///
     /// # Errors
     /// If a rollback is unfinished, the device's owner does not respond, or another rollback may have run.
     #[boxed::future]
     pub async fn await_rollback(&self, device: &str, name: &str, count: u64) -> Result<bool> {
         if self.is_rbd(device) {
-            self.follow_rbd_rollback(device, Arc::new(|_, _| true))
-                .await?;
+            return self
+                .follow_rbd_rollback(device, name, count, Arc::new(|_, _| true))
+                .await;
         }
         let mut polls = interval(ROLLBACK_POLL);
         while self.is_restoring(device) {
@@ -186,11 +172,10 @@ impl Service {
                 format!("the rollback of device {device} is unfinished"),
             );
         }
-        if snapshots.last_rollback().as_deref() == Some(name) {
-            return Ok(true);
+        match snapshots.last_rollback() {
+            Some(other) if other != name => replaced(device, name),
+            last => Ok(last.is_some()),
         }
-        self.check_no_later_rollback(device, name, count)
-            .map(|()| false)
     }
 
     /// Whether this host is rolling a device back now.
@@ -454,6 +439,13 @@ impl Service {
 pub(super) fn newest_safety_snapshot(unit: &LogicalUnit) -> Option<SnapshotInfo> {
     let mut all = unit.snapshots.list().into_iter();
     all.rfind(|old| old.name.starts_with(SAFETY_PREFIX) && old.state == SnapshotState::Complete)
+}
+
+pub(super) fn replaced<T>(device: &str, name: &str) -> Result<T> {
+    let message = format!(
+        "another rollback of device {device} may have replaced the one to snapshot {name}; repeat it if needed"
+    );
+    refuse(ErrorKind::Failed, message)
 }
 
 fn running(name: &str) -> String {

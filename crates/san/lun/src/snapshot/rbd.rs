@@ -92,9 +92,10 @@ impl Snapshots {
         !self.state.lock().catalogue.rbd.snapshots.is_empty()
     }
 
-    /// The number of RBD rollbacks that any gateway has started. No I/O.
-    pub fn rbd_rollback_count(&self) -> u64 {
-        self.state.lock().catalogue.rbd.rollbacks
+    /// The number of the last RBD rollback on any gateway, and its snapshot if it is unfinished. No I/O.
+    pub fn last_rbd_rollback(&self) -> (u64, Option<String>) {
+        let catalogue = &self.state.lock().catalogue;
+        (catalogue.rbd.rollbacks, catalogue.rollback.clone())
     }
 
     /// The done and total bytes of the last RBD rollback on this gateway. No I/O.
@@ -325,7 +326,6 @@ impl Owner<'_> {
         if self.image.size()? < size {
             self.image.grow(size)?;
         }
-        self.unit.snapshots.state.lock().rolled_back = Some(name.to_owned());
         self.update(|catalogue| {
             (catalogue.rollback, catalogue.rbd.size_at_rollback) = (None, 0);
             Ok(())

@@ -12,7 +12,7 @@ use crate::limits::{RBD_ROLLBACK_STALL_MAX, ROLLBACK_POLL};
 use crate::service::Service;
 use crate::snapshot::claims::Operation;
 use crate::snapshot::error::{ErrorKind, Result, refuse};
-use crate::snapshot::rollback::newest_safety_snapshot;
+use crate::snapshot::rollback::{newest_safety_snapshot, replaced};
 use crate::snapshot::{Progress, on_thread};
 
 impl Service {
@@ -32,22 +32,33 @@ impl Service {
         // The first report tells the caller that the rollback is recorded.
         let (first, count) = (Arc::clone(&progress), self.rollback_count(device));
         on_thread(move || Ok(first(0, 0))).await?;
-        self.follow_rbd_rollback(device, progress).await?;
-        self.check_no_later_rollback(device, name, count)?;
+        self.follow_rbd_rollback(device, name, count, progress)
+            .await?;
         Ok(safety)
     }
 
-    /// Waits until the device's owner has no running or unfinished rollback.
+    /// Waits until the device's owner has no running or unfinished rollback. Returns whether one to `name` was seen.
+    /// Fails if any other has started since [`Self::rollback_count`] returned `count`.
     pub(in crate::snapshot) async fn follow_rbd_rollback(
         &self,
         device: &str,
+        name: &str,
+        mut count: u64,
         progress: Progress,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let (mut polls, mut last_running) = (interval(ROLLBACK_POLL), Instant::now());
+        let mut was_seen = false;
         loop {
             polls.tick().await;
-            match self.ask_owner(device, Request::RollbackProgress).await {
-                Ok(None) => return Ok(()),
+            let answer = self.ask_owner(device, Request::RollbackProgress).await;
+            let (last, pending) = self.unit(device)?.snapshots.last_rbd_rollback();
+            // An older release gives a resumed rollback a new number.
+            if matches!(answer, Ok(Some(_))) && pending.as_deref() == Some(name) {
+                (count, was_seen) = (last, true);
+            }
+            match answer {
+                Ok(None) if last == count => return Ok(was_seen),
+                Ok(None) => return replaced(device, name),
                 Ok(Some((done, total))) => {
                     progress(done, total);
                     last_running = Instant::now();

@@ -21,7 +21,7 @@ pub(crate) struct Records {
     pub(crate) image: String,
     /// Oldest first.
     pub(super) snapshots: Vec<Record>,
-    /// The number of started rollbacks. RBD's fast-diff omits the changes that a rollback makes.
+    /// The number of the last rollback. RBD's fast-diff omits the changes that a rollback makes.
     pub(super) rollbacks: u64,
     /// The size that an unfinished rollback must leave.
     pub(super) size_at_rollback: u64,
@@ -131,7 +131,8 @@ impl Catalogue {
         Ok(entry)
     }
 
-    /// A resumed rollback keeps its number, by which its task recognizes it, unless a snapshot has that number too.
+    /// A resumed rollback keeps its number, by which its task recognizes it, unless a snapshot has that number too:
+    /// snapshots with the same number must have no rollback between them.
     pub(super) fn begin_rollback(&mut self, name: &str) {
         let is_new = self.rollback.replace(name.to_owned()).as_deref() != Some(name);
         let rbd = &mut self.rbd;
