@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import time
+
 from cluster import efi
 from cluster.clustered import add_disk, ask, is_whole, role, sanctum
 from cluster.guests import BRIDGE, SAID, Counter, add_machine, definition, form_for_machines, owner, there_is
+from cluster.judge import image_of
 from cluster.machine import Machine
-from cluster.site import site
+from cluster.site import STORAGE, site
 from harness import programs, wait
 from harness.model import MIB
 from harness.runner import Context, case, expect, expect_equal
@@ -161,3 +164,35 @@ def test_a_machine_goes_on_from_its_memory(context: Context) -> None:
         said = sanctum(first, "cluster", "events")
         expect("The guest shut down" in said, said)
         is_off()
+
+
+@case(seconds=900)
+def test_long_a_slow_save_keeps_the_memory_and_a_failed_one_is_an_error(context: Context) -> None:
+    with site(context) as place:
+        place.start_san()
+        place.start_nodes()
+        form_for_machines(place)
+        for node in place.nodes:
+            efi.give_firmware(node)
+        for name, size in {"guest": 8, "notes": 1, "memory": 160, "installer": 1}.items():
+            add_disk(place, name, size=size * MIB)
+        efi.install(place, "guest")
+        first = place.nodes[0]
+
+        def says(letters: str, typed: str = "") -> bool:
+            return letters in first.run(_line("--wait", "1"), stdin=typed, check=False).stdout
+
+        add_machine(place, "guest", efi.DEFINITION.replace("patience = 30", "patience = 150"))
+        wait.until("the guest has started", lambda: says("7777", "7"), 180)
+        source, start = owner(place, "guest"), time.monotonic()
+        place.slow(source, STORAGE, "10mbit")
+        sanctum(first, "vm", "move", "guest", "--saved", seconds=400)
+        context.note(f"moved in {time.monotonic() - start:.0f} s")
+        assert time.monotonic() - start > 25, "the save must outlast the 20 s in which QEMU usually has to answer"
+        wait.until("the guest resumes", lambda: says("7777"), 30)
+
+        place.slow(source, STORAGE, None)
+        with image_of(place, "memory").open("r+b") as disk:
+            disk.write(b"other data")
+        result = first.run([str(first.programs / "sanctum"), "vm", "move", "guest", "--saved"], seconds=400, check=False)
+        assert result.returncode != 0 and "lost its memory" in result.stderr, result

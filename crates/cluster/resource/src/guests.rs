@@ -117,8 +117,8 @@ impl Host {
         let record = self.0.records.get(place);
         match record.filter(|record| record.runs && record.orders.kind == *kind) {
             Some(record) if matches!(kind, Kind::Machine { .. }) => {
-                let bound = record.orders.patience;
                 let guest = guest(&record.orders)?;
+                let bound = guest.memory_timeout();
                 // Whoever would let it run meanwhile waits until it is off.
                 let _turn = self.0.asking.acquire(place).await?;
                 let rests = timeout(bound, guest.rest(&self.0, moves)).await;

@@ -21,6 +21,8 @@ use crate::disk::Disks;
 use crate::ended::Ended;
 use crate::family::{Families, Family};
 use crate::growth::Growth;
+use crate::machine::Guest;
+use crate::moves::guest;
 use crate::records::{self, Records};
 use crate::{Confirm, Orders, Trouble, address, agent, capacity};
 
@@ -225,7 +227,7 @@ impl Host {
     #[boxed::future]
     pub async fn start(&self, orders: Orders) -> Result<(), Trouble> {
         self.0.records.begin(&orders)?;
-        let bound = orders.patience;
+        let bound = guest(&orders).map_or(orders.patience, Guest::memory_timeout);
         let started = timeout(bound, self.0.start(&orders)).await;
         started.map_err(|_| late("the start of", &orders.place, bound))??;
         self.0

@@ -106,3 +106,6 @@ pub const DEVICE_GROWTH_TIME: Duration = Duration::from_secs(30);
 pub const MOVE_TARGET_POLL: Duration = Duration::from_secs(1);
 /// A disk move fails after its destination has had no path for this long. Guest writes wait meanwhile.
 pub const MOVE_TARGET_OUTAGE: Duration = Duration::from_secs(5);
+
+/// Saving or loading a VM's memory gets the time at this rate, in MiB/s, in addition to the VM's timeout.
+pub const SAVED_MIB_PER_SECOND: u64 = 50;

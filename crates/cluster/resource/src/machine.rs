@@ -48,6 +48,16 @@ impl<'a> Guest<'a> {
         }
     }
 
+    /// The timeout of a start or a save. The VM may have gained memory or its state disk since its timeout was chosen.
+    pub(crate) fn memory_timeout(self) -> Duration {
+        let saved = self
+            .machine
+            .memory_on
+            .as_ref()
+            .map_or(0, |_| self.machine.memory);
+        self.patience + Duration::from_secs(u64::from(saved) / limits::SAVED_MIB_PER_SECOND)
+    }
+
     /// Starts QEMU and lets its guest run. One that is here already runs on: it has come from another node, or was to go
     /// to one and has not.
     pub(crate) async fn start(self, host: &Shared) -> Result<(), Trouble> {
@@ -81,7 +91,7 @@ impl<'a> Guest<'a> {
         {
             let directory = self.directory(host);
             let disk = (directory.as_path(), &served);
-            match memory::restore(monitor, disk, &whose, self.patience).await {
+            match memory::restore(monitor, disk, &whose, self.memory_timeout()).await {
                 Ok(Some(Back::Paused)) => {
                     return host.records.add(self.place, |record| record.paused = true);
                 }
@@ -124,7 +134,9 @@ impl<'a> Guest<'a> {
         host.ended.forget(self.place);
         let directory = self.directory(host);
         let disk = (directory.as_path(), &served);
-        let bound = self.patience.saturating_sub(limits::SWITCH_OFF_TIME);
+        let bound = self
+            .memory_timeout()
+            .saturating_sub(limits::SWITCH_OFF_TIME);
         let saved = memory::save(&mut monitor, disk, &whose, bound).await?;
         monitor.ask(&Quit {}).await?;
         if timeout(limits::SWITCH_OFF_TIME, first.ended())

@@ -279,9 +279,16 @@ async fn run<C: Command>(
     bound: Duration,
 ) -> Result<(), MemoryError> {
     let (what, until) = (C::NAME, Instant::now() + bound);
-    monitor.ask(command).await?;
+    // QEMU may not even acknowledge the command until the job has ended.
+    monitor
+        .ask_within(command, bound.max(limits::ANSWER_TIME))
+        .await?;
     loop {
-        match monitor.ask(&QueryJobs {}).await {
+        let left = until.saturating_duration_since(Instant::now());
+        match monitor
+            .ask_within(&QueryJobs {}, left.max(limits::ANSWER_TIME))
+            .await
+        {
             Ok(jobs) => {
                 if let Some(job) = jobs.iter().find(|job| job.id == name && job.is_over()) {
                     let id = name.to_owned();

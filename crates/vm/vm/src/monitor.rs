@@ -126,13 +126,21 @@ impl Monitor {
     /// # Errors
     /// QEMU refuses, is gone, or does not answer within [`limits::ANSWER_TIME`].
     pub async fn ask<C: Command>(&mut self, command: &C) -> Result<C::Answer, MonitorError> {
+        self.ask_within(command, limits::ANSWER_TIME).await
+    }
+
+    pub(crate) async fn ask_within<C: Command>(
+        &mut self,
+        command: &C,
+        bound: Duration,
+    ) -> Result<C::Answer, MonitorError> {
         self.last += 1;
         let id = self.last;
         self.unsent.extend(command.line(id).as_bytes());
-        let asked = timeout(limits::ANSWER_TIME, self.answer(id)).await;
+        let asked = timeout(bound, self.answer(id)).await;
         let result = asked.map_err(|_| MonitorError::Silent {
             what: C::NAME,
-            bound: limits::ANSWER_TIME,
+            bound,
         })??;
         let value = result.map_err(|refusal| MonitorError::Refused {
             command: C::NAME,

@@ -165,7 +165,8 @@ impl Command {
                 let goal = Goal::Moved {
                     before: before.epoch,
                 };
-                settle::wait_on(context, (&role, wanted.to.as_deref()), goal, patience).await
+                let place = (role.as_str(), wanted.to.as_deref());
+                settle::wait_on(context, place, goal, patience, async { Ok(()) }).await
             }
             Self::Fail { role, resource } => {
                 let what = FailResource { resource };

@@ -139,15 +139,16 @@ pub(in super::super) async fn wait(
     goal: Goal,
     patience: Patience,
 ) -> Result<(), Failure> {
-    wait_on(context, (name, None), goal, patience).await
+    wait_on(context, (name, None), goal, patience, async { Ok(()) }).await
 }
 
-/// As [`wait`], and fails if the role ends up on another node than `to`.
+/// As [`wait`], and fails if the role ends up on another node than `to`, or if `confirm` fails then.
 pub(in super::super) async fn wait_on(
     context: &Context,
     (name, to): (&str, Option<&str>),
     goal: Goal,
     patience: Patience,
+    confirm: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let bar = progress::spinner(&format!("role {name}"));
@@ -186,6 +187,7 @@ pub(in super::super) async fn wait_on(
     bar.finish_and_clear();
     if goal.is_reached(&role) {
         check_arrival(name, role.node.as_deref(), to)?;
+        confirm.await?;
         let sentence = match goal {
             Goal::ResourcesStopped => stop_summary(&role),
             _ => told(&role, began.elapsed()),

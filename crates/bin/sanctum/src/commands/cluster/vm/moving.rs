@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::cluster::MoveRole;
+use api::cluster::{ClusterEventQuery, MoveRole};
 use api::machine::{EndMachine, Ending, Journey, MachineView, Phase, Progress, Then};
 use api::{ClientError, Code, Problem};
 use clap::Args;
@@ -115,6 +115,14 @@ impl Move {
             next: Then::Elsewhere,
             to: self.to.node(),
         };
+        let known = context.client.cluster().await?.events;
+        let after = known.last().map(|event| event.id);
+        let confirm = async {
+            match self.saved {
+                true => check_memory(context, before, after).await,
+                false => Ok(()),
+            }
+        };
         let asked = context.client.end_machine(&self.vm, &how).await;
         asked.map_err(|error| refused(error, before, how.to.as_deref()))?;
         let goal = Goal::Moved {
@@ -125,9 +133,37 @@ impl Move {
             (&self.vm, how.to.as_deref()),
             goal,
             Patience::of(self.seconds),
+            confirm,
         )
         .await
     }
+}
+
+/// Fails if an event after `after` says that a VM which was to be saved may have booted instead.
+async fn check_memory(
+    context: &Context,
+    before: &MachineView,
+    after: Option<u64>,
+) -> Result<(), Failure> {
+    const NODE_DOWN: u32 = 101;
+    const MEMORY_NOT_KEPT: u32 = 318;
+    let (vm, limit) = (&before.role, Some(usize::MAX));
+    let query = ClusterEventQuery { after, limit };
+    for event in context.client.cluster_events(&query).await? {
+        let cause = match event.number {
+            MEMORY_NOT_KEPT if event.subject == *vm => "it lost its memory and booted",
+            NODE_DOWN if before.node.as_ref() == Some(&event.subject) => {
+                "its node failed, so it may have booted"
+            }
+            _ => continue,
+        };
+        let what = format!("VM {vm} has moved, but {cause}");
+        return Err(Problem::new(Code::Refused, what)
+            .detail(event.message)
+            .next(event.next_step)
+            .into());
+    }
+    Ok(())
 }
 
 /// Why a machine does not move to a node, and which ones would have it. Where no node was named the reason tells of all.
