@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster::agent::Failed;
 use cluster::events::{Code, Note};
-use cluster::model::{Again, Disk, Epoch, Kind, NodeId, Order, Role, Wish};
+use cluster::model::{Again, Disk, Epoch, Kind, NodeId, Order, Reached, Role, Wish};
 use cluster::{Job, Place, State, key};
 use consensus::ClusterId;
 use iscsi::chap;
@@ -201,18 +201,31 @@ async fn rest(inner: &Inner, host: &Host, place: &Place) {
     let found = inner.look(|state| {
         let standing = state.roles.get(&place.role)?;
         // One that has moved has its memory elsewhere.
-        standing.at.as_ref().filter(|at| at.epoch == place.epoch)?;
+        let at = standing.at.as_ref().filter(|at| at.epoch == place.epoch)?;
         let kind = standing.role.resources.get(&place.resource)?.kind.clone();
         let moves = standing.role.wish == Wish::Online;
-        standing.keeps_memory().then_some((kind, moves))
+        // A failure has its own event.
+        let has_failed = at
+            .reached
+            .values()
+            .any(|it| matches!(it, Reached::Failed { .. }));
+        let is_planned = moves && at.order == Order::Stop && !has_failed;
+        standing.keeps_memory().then_some((kind, moves, is_planned))
     });
-    if let Some((kind, moves)) = found
-        && let Err(error) = host.rest(place, &kind, moves).await
-    {
-        tracing::warn!(%place, %error, "cannot save the VM's memory; shutting the VM down instead");
-        let note = Note::new(Code::MemoryNotKept, &place.role, &error.to_string());
-        inner.member.tell(note);
-    }
+    let Some((kind, moves, is_planned)) = found else {
+        return;
+    };
+    let error = match host.rest(place, &kind, moves).await {
+        Ok(false) if is_planned => {
+            "the guest is not running, or its hardware has changed".to_owned()
+        }
+        Ok(_) => return,
+        Err(error) => error.to_string(),
+    };
+    tracing::warn!(%place, %error, "cannot save the VM's memory; shutting the VM down instead");
+    inner
+        .member
+        .tell(Note::new(Code::MemoryNotKept, &place.role, &error));
 }
 
 /// How a placement began, where that was with a machine that runs already: one that has come from another node, or has

@@ -110,13 +110,15 @@ impl Host {
     /// this. Then it is off, and what is left of it is ended by [`stop`](Self::stop). `moves`: it is to go on at once elsewhere, and
     /// one that is paused stays so.
     ///
+    /// Returns false if a started VM could not be saved in its current state.
+    ///
     /// # Errors
     /// Its memory is not kept. It runs on, and can be shut down.
     #[boxed::future]
-    pub async fn rest(&self, place: &Place, kind: &Kind, moves: bool) -> Result<(), Trouble> {
+    pub async fn rest(&self, place: &Place, kind: &Kind, moves: bool) -> Result<bool, Trouble> {
         let record = self.0.records.get(place);
-        match record.filter(|record| record.runs && record.orders.kind == *kind) {
-            Some(record) if matches!(kind, Kind::Machine { .. }) => {
+        match record.filter(|record| record.runs && matches!(kind, Kind::Machine { .. })) {
+            Some(record) if record.orders.kind == *kind => {
                 let guest = guest(&record.orders)?;
                 let bound = guest.memory_timeout();
                 // Whoever would let it run meanwhile waits until it is off.
@@ -125,7 +127,7 @@ impl Host {
                 let what = "saving the VM's memory".to_owned();
                 rests.map_err(|_| Trouble::Late { what, bound })?
             }
-            _ => Ok(()),
+            other => Ok(other.is_none()),
         }
     }
 

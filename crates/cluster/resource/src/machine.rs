@@ -107,12 +107,12 @@ impl<'a> Guest<'a> {
     }
 
     /// Has its memory kept on the disk for that, if it has one, and ends QEMU. `moves`: it goes on at once elsewhere, and stays
-    /// paused if it is.
-    pub(crate) async fn rest(self, host: &Shared, moves: bool) -> Result<(), Trouble> {
+    /// paused if it is. Returns false if there is no running guest to save.
+    pub(crate) async fn rest(self, host: &Shared, moves: bool) -> Result<bool, Trouble> {
         let first = host.family(self.place).first();
         let first = first.filter(|first| first.is_alive());
         let (Some((served, mut whose)), Some(first)) = (self.memory(host), first) else {
-            return Ok(());
+            return Ok(false);
         };
         vm::freeze::thawed(&self.directory(host)).await?;
         let mut monitor = self.monitor(host, sockets::MONITOR).await?;
@@ -122,7 +122,7 @@ impl<'a> Guest<'a> {
             RunState::Running | RunState::Paused => {}
             // So it is after a reset, and where it has gone on like this from its memory.
             RunState::Prelaunch if paused => {}
-            _ => return Ok(()),
+            _ => return Ok(false),
         }
         match Stand::of(&mut monitor).await? {
             Stand::Comes => return Err(MoveError::Comes.into()),
@@ -145,7 +145,8 @@ impl<'a> Guest<'a> {
         {
             host.family(self.place).kill().await?;
         }
-        Ok(saved.confirm().await?)
+        saved.confirm().await?;
+        Ok(true)
     }
 
     /// Where its memory is kept while it is off.

@@ -500,6 +500,7 @@ fn a_machine_ends_as_somebody_wants_it() {
                 let stops = json!({ "state": "stopping" });
                 (200, cluster(if looks < 3 { &stops } else { &after }))
             }
+            what if what.starts_with("GET /cluster/events") => (200, json!([])),
             other => panic!("{other}"),
         });
         let done = fake.run(words, "").ok();

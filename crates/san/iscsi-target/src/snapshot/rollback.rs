@@ -443,7 +443,7 @@ pub(super) fn newest_safety_snapshot(unit: &LogicalUnit) -> Option<SnapshotInfo>
 
 pub(super) fn replaced<T>(device: &str, name: &str) -> Result<T> {
     let message = format!(
-        "another rollback of device {device} may have replaced the one to snapshot {name}; repeat it if needed"
+        "another rollback of device {device} may have replaced the one to snapshot {name}; see `sanctum event list`"
     );
     refuse(ErrorKind::Failed, message)
 }

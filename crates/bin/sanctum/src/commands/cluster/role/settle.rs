@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::cluster::{Kind, Reached, RoleView};
+use api::machine::default_timeout;
 use api::{Code, Problem};
 use clap::Args;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -35,8 +36,17 @@ impl Patience {
             Goal::Moved { .. } | Goal::Offline => limits::ROLE_TIME.max(time_to_end(role)),
         };
         let seconds = self.seconds.map(u64::from).map(Duration::from_secs);
-        seconds.unwrap_or_else(usual)
+        seconds.unwrap_or_else(|| usual() + time_to_save(role))
     }
+}
+
+/// The further time that saving or loading a VM's memory may take.
+fn time_to_save(role: &RoleView) -> Duration {
+    let times = role.role.resources.values().map(|one| match &one.kind {
+        Kind::Machine { machine } if machine.memory_on.is_some() => default_timeout(machine),
+        _ => 0,
+    });
+    Duration::from_secs(times.map(u64::from).sum())
 }
 
 /// How long the virtual machine of a role may take until it is off: its memory may be tried to be kept before its guest is shut down,

@@ -145,14 +145,22 @@ async fn check_memory(
     before: &MachineView,
     after: Option<u64>,
 ) -> Result<(), Failure> {
-    const NODE_DOWN: u32 = 101;
+    const NODE_LOST: u32 = 101;
+    const NODE_REBOOTED: u32 = 102;
+    const NODE_OFF: u32 = 110;
+    const RESOURCE_FAILED: u32 = 303;
     const MEMORY_NOT_KEPT: u32 = 318;
     let (vm, limit) = (&before.role, Some(usize::MAX));
     let query = ClusterEventQuery { after, limit };
     for event in context.client.cluster_events(&query).await? {
         let cause = match event.number {
             MEMORY_NOT_KEPT if event.subject == *vm => "it lost its memory and booted",
-            NODE_DOWN if before.node.as_ref() == Some(&event.subject) => {
+            RESOURCE_FAILED if event.subject.split('/').next() == Some(vm) => {
+                "it failed meanwhile, so it may have booted"
+            }
+            NODE_LOST | NODE_REBOOTED | NODE_OFF
+                if before.node.as_ref() == Some(&event.subject) =>
+            {
                 "its node failed, so it may have booted"
             }
             _ => continue,
