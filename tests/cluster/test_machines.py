@@ -193,6 +193,6 @@ def test_long_a_slow_save_keeps_the_memory_and_a_failed_one_is_an_error(context:
 
         place.slow(source, STORAGE, None)
         with image_of(place, "memory").open("r+b") as disk:
-            disk.write(b"other data")
+            disk.write(b'{"identity": "another VM", "since": 0}')
         result = first.run([str(first.programs / "sanctum"), "vm", "move", "guest", "--saved"], seconds=400, check=False)
         assert result.returncode != 0 and "lost its memory" in result.stderr, result
