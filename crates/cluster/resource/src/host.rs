@@ -93,6 +93,8 @@ pub(crate) struct Shared {
     pub(crate) accelerator: OnceCell<Accelerator>,
     /// What this host can give to them.
     pub(crate) capacity: Mutex<capacity::Found>,
+    /// Shared while a VM's firewall rules are set, and exclusive while they are checked and repaired.
+    pub(crate) firewall: tokio::sync::RwLock<()>,
     /// People who ask their QEMUs something.
     pub(crate) asking: RequestQueues,
     /// Those who ask what runs in their guests.
@@ -197,6 +199,7 @@ impl Host {
             shares: Mutex::default(),
             accelerator: OnceCell::new(),
             capacity: Mutex::default(),
+            firewall: tokio::sync::RwLock::default(),
             asking: RequestQueues::default(),
             agents: RequestQueues::default(),
             growth: Growth::default(),

@@ -16,6 +16,7 @@ use crate::{Trouble, limits, passed};
 impl Guest<'_> {
     /// Lets its QEMU have the connections that it needs. People are told where that cannot be done; the machine runs all the same.
     pub(crate) async fn enclose(self, host: &Shared, gate: Migration) {
+        let _shared = host.firewall.read().await;
         if let Err(error) = self.wall(host, gate).await {
             tracing::warn!(place = %self.place, %error, "cannot restrict QEMU's network access with nftables");
         }
@@ -47,8 +48,16 @@ impl Guest<'_> {
     /// Encloses one whose machine runs here: where somebody has taken its part away, or it has come here and could be connected
     /// to until now. While it came that would have taken time from its guest.
     pub(crate) async fn enclose_again(self, host: &Shared) {
-        let listed = listed(self.user()).await;
-        if listed.is_none_or(|rules| firewall::allows_incoming(&rules)) {
+        let needs_repair = || async move {
+            let listed = listed(self.user()).await;
+            listed.is_none_or(|rules| firewall::allows_incoming(&rules))
+        };
+        if !needs_repair().await {
+            return;
+        }
+        // A migration that has started meanwhile must keep its rule.
+        let _exclusive = host.firewall.write().await;
+        if needs_repair().await {
             // Where it cannot be, its start has told.
             let _ = self.wall(host, Migration::None).await;
         }

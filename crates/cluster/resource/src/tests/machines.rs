@@ -11,6 +11,7 @@ use qmp::Command;
 use qmp::command::{Done, QueryStatus, RunState};
 use serde::Serialize;
 use vm::MonitorError;
+use vm::firewall::Migration;
 use vm::moves::MoveError;
 use vm::setup::sockets;
 use vm::user::User;
@@ -427,4 +428,21 @@ async fn a_machine_whose_start_was_given_up_is_enclosed_by_the_next_one() {
     world.host.start(machine()).await.unwrap();
     assert!(wall::listed(user).await.is_none());
     world.host.kill(&at).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_health_check_keeps_the_rule_of_a_migration_that_starts_meanwhile() {
+    if tool::find("nft", "").is_err() || !own_network() {
+        eprintln!("skipped: a packet filter needs nft and root");
+        return;
+    }
+    let (world, orders) = (World::new(), machine());
+    let (host, guest) = (&world.host.0, guest(&orders).unwrap());
+    let outgoing = Migration::Outgoing("10.9.0.77:7300".parse().unwrap());
+    for _ in 0..20 {
+        guest.enclose(host, Migration::Incoming).await;
+        tokio::join!(guest.enclose_again(host), guest.enclose(host, outgoing));
+        let rules = wall::listed(guest.user()).await.unwrap();
+        assert!(rules.contains("10.9.0.77"), "{rules}");
+    }
 }
