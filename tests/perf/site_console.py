@@ -82,16 +82,16 @@ def measure(_directory: Path, _charts: Path, rounds: int) -> Section:
     """The time from a reload until the page shows its data."""
     text = (
         f"Chromium reloads a page of a site with {NODES} nodes and {VMS} stopped VMs. All hosts and the browser share this machine. "
-        "Real hosts have their own CPUs, so those that do not serve the page run at the lowest priority, except where stated."
+        "Real hosts have their own CPUs, so further cases give those that do not serve the page the lowest priority."
     )
     section = Section("Web console", text, {"time": Measure("time", "ms", more=False)}, "")
     rounds *= _LOADS
     with _large_site() as (site, people):
-        _measure_pages(people, section, rounds, ", all hosts at equal priority")
+        _measure_pages(people, section, rounds)
         for number in range(2, NODES + 1):
             site.host(f"node{number}").check(_YIELD_CPU)
-        _measure_pages(people, section, rounds)
-        _measure_pages(people, section, rounds, ", no browser cache", cached=False)
+        _measure_pages(people, section, rounds, ", other hosts at low priority")
+        _measure_pages(people, section, rounds, ", low priority, no browser cache", cached=False)
         # The site must have stayed healthy.
         site.host("node1").check("sanctum health")
     for name in _PAGES:
