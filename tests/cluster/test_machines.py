@@ -167,7 +167,7 @@ def test_a_machine_goes_on_from_its_memory(context: Context) -> None:
 
 
 @case(seconds=900)
-def test_long_a_slow_save_keeps_the_memory_and_a_failed_one_is_an_error(context: Context) -> None:
+def test_a_slow_save_keeps_the_memory_and_a_failed_one_is_an_error(context: Context) -> None:
     with site(context) as place:
         place.start_san()
         place.start_nodes()

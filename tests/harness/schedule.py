@@ -26,7 +26,6 @@ LONG = (
     "cluster/test_gateways.py::test_long_*",
     "hostile/test_gateways.py::test_long_*",
     "cluster/test_machines.py::test_a_paused_machine_moves",
-    "cluster/test_machines.py::test_long_*",
     "cluster/test_moving.py::test_every_fault_*",
     "cluster/test_moving.py::test_faults_*",
     "cluster/test_outages.py::test_a_power_cut_*",
