@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::config::Portal;
 use crate::limits;
@@ -18,6 +18,15 @@ pub(crate) type Place = (SocketAddr, Option<String>);
 #[derive(Debug, Default)]
 pub(crate) struct Listeners {
     pub(crate) sockets: HashMap<Place, ring::Fd>,
+}
+
+impl Listeners {
+    /// Closes the other sockets. Their ports are free at once, although a canceled accept may still hold a socket.
+    pub(crate) fn close_except(&mut self, used: &[Place]) {
+        for (_, socket) in self.sockets.extract_if(|place, _| !used.contains(place)) {
+            let _ = SockRef::from(&*socket).shutdown(Shutdown::Both);
+        }
+    }
 }
 
 /// Where a portal listens.
@@ -47,4 +56,23 @@ pub(crate) fn bind(portal: &Portal) -> io::Result<ring::Fd> {
     socket.bind(&address.into())?;
     socket.listen(limits::LISTEN_BACKLOG)?;
     Ok(Arc::new(OwnedFd::from(socket)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_port_is_free_while_an_accept_holds_its_socket() {
+        // No other test uses this address.
+        let accepting = bind(&Portal::new("a", "127.0.32.60:0".parse().unwrap())).unwrap();
+        let address = SockRef::from(&*accepting).local_addr().unwrap();
+        let portal = Portal::new("a", address.as_socket().unwrap());
+        let mut held = Listeners::default();
+        held.sockets.insert(place(&portal), Arc::clone(&accepting));
+        held.close_except(&[place(&portal)]);
+        assert_eq!(bind(&portal).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        held.close_except(&[]);
+        bind(&portal).unwrap();
+    }
 }

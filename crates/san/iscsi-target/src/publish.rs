@@ -247,7 +247,7 @@ impl Service {
             .values()
             .map(|state| (state.address, state.interface.clone()))
             .collect();
-        held.sockets.retain(|place, _| used.contains(place));
+        held.close_except(&used);
     }
 
     /// Publishes what the configuration says of a unit, where that changed.

@@ -60,8 +60,10 @@ impl San {
     }
 }
 
+/// Each test process has its own loopback address, so no other test takes the port while it is closed.
 pub(crate) async fn free_address() -> SocketAddr {
-    let probe = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let own = std::net::Ipv4Addr::from_bits(0x7f40_0000 | std::process::id());
+    let probe = TcpListener::bind((own, 0)).await.unwrap();
     probe.local_addr().unwrap()
 }
 
