@@ -19,9 +19,10 @@ use node::links::CallError;
 use peer_api::snapshots::{Cut, Group, GroupSnapshot, Request};
 use peer_api::{Encoded, FREEZE_SNAPSHOT, FREEZE_TIME_MAX, Transport};
 use tasks::Running;
+use tokio::time::{Instant, sleep};
 
 use crate::role_definition::unknown_vm;
-use crate::{Node, database, look, san};
+use crate::{Node, database, limits, look, san};
 
 /// A snapshot to take, with the methods of [`GroupSnapshot`].
 pub(crate) struct VmSnapshot {
@@ -34,9 +35,19 @@ impl Transport<Request> for VmSnapshot {
         Box::pin(async move {
             let (node, request) = (&self.node, (self.group.clone(), request));
             let place = node.place_of_san(&self.group.san)?;
-            let answer = node.call(place, peer_api::SNAPSHOT, &request, CALL_TIME_MAX);
+            let call = || node.call(place.clone(), peer_api::SNAPSHOT, &request, CALL_TIME_MAX);
+            let (start, mut answer) = (Instant::now(), call().await);
+            // A short outage delays the cut, whether or not a connection is open. The guest is thawed in time regardless.
+            while matches!(
+                (&request.1, &answer),
+                (Request::Cut, Err(CallError::NotSent { .. }))
+            ) && start.elapsed() < CALL_TIME_MAX
+            {
+                sleep(limits::RETRY).await;
+                answer = call().await;
+            }
             let is_poll = matches!(request.1, Request::Follow { .. });
-            answer.await.map_err(|error| {
+            answer.map_err(|error| {
                 let mut problem = self.call_failed(&error);
                 if is_poll && !matches!(error, CallError::Refused { .. }) {
                     problem.code = api::Code::Busy;
