@@ -182,17 +182,32 @@ def test_a_slow_save_keeps_the_memory_and_a_failed_one_is_an_error(context: Cont
         def says(letters: str, typed: str = "") -> bool:
             return letters in first.run(_line("--wait", "1"), stdin=typed, check=False).stdout
 
-        add_machine(place, "guest", efi.DEFINITION.replace("patience = 30", "patience = 150"))
+        add_machine(place, "guest", efi.DEFINITION)
         wait.until("the guest has started", lambda: says("7777", "7"), 180)
-        source, start = owner(place, "guest"), time.monotonic()
-        place.slow(source, STORAGE, "10mbit")
-        sanctum(first, "vm", "move", "guest", "--saved", seconds=400)
-        context.note(f"moved in {time.monotonic() - start:.0f} s")
-        assert time.monotonic() - start > 25, "the save must outlast the 20 s in which QEMU usually has to answer"
+        for node in place.nodes:
+            place.slow(node, STORAGE, "8mbit")
+        for command in ("stop", "start"):
+            start = time.monotonic()
+            sanctum(first, "vm", command, "guest", seconds=400)
+            context.note(f"{command} in {time.monotonic() - start:.0f} s")
+            assert time.monotonic() - start > 35, "the transfer must outlast the VM's timeout of 30 s"
         wait.until("the guest resumes", lambda: says("7777"), 30)
+        assert "save_error" not in ask(first, "vm", "show", "guest")
 
-        place.slow(source, STORAGE, None)
-        with image_of(place, "memory").open("r+b") as disk:
+        source, memory = owner(place, "guest"), image_of(place, "memory")
+        stopping = first.start([str(first.programs / "sanctum"), "vm", "stop", "guest"])
+        for _ in range(5):
+            written = memory.stat().st_mtime_ns
+            wait.until("the save writes", lambda before=written: memory.stat().st_mtime_ns != before, 30, 1)
+        source.run(["sh", "-c", "kill -STOP $(grep -sl ^qemu-system /proc/[0-9]*/comm | cut -d/ -f3)"])
+        assert stopping.popen.wait(180) != 0 and "no memory was transferred" in stopping.output(), stopping.output()
+        sanctum(first, "vm", "stop", "guest")
+
+        place.mend()
+        sanctum(first, "vm", "start", "guest")
+        with memory.open("r+b") as disk:
             disk.write(b'{"identity": "another VM", "since": 0}')
-        result = first.run([str(first.programs / "sanctum"), "vm", "move", "guest", "--saved"], seconds=400, check=False)
-        assert result.returncode != 0 and "lost its memory" in result.stderr, result
+        for words in (["vm", "move", "guest", "--saved"], ["cluster", "stop", "--yes"]):
+            result = first.run([str(first.programs / "sanctum"), *words], seconds=400, check=False)
+            assert result.returncode != 0 and "lost its memory" in result.stderr, result
+            assert "contains other data" in ask(first, "vm", "show", "guest")["save_error"]

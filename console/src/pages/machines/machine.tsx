@@ -1,6 +1,6 @@
 /** A virtual machine: how it is, where it runs, what is done with it. */
 
-import { Button, Stack, StackItem } from "@patternfly/react-core";
+import { Alert, Button, Stack, StackItem } from "@patternfly/react-core";
 import type { IAction } from "@patternfly/react-table";
 import { useState } from "react";
 import { Link } from "wouter";
@@ -224,6 +224,11 @@ function Stand({ machine }: { machine: Machine }) {
   const { guest, untold, waits } = machine;
   return (
     <>
+      {machine.save_error && (
+        <Alert isInline variant="warning" title="The VM's memory was not saved at its last stop">
+          Cause: {machine.save_error}. A VM that was not saved boots from its disks.
+        </Alert>
+      )}
       <Facts
         facts={[
           ["Status", machine.machine.template ? "Template" : stateOf(machine)],

@@ -93,6 +93,9 @@ pub(crate) const SITE_NODES_TIME: std::time::Duration = std::time::Duration::fro
 /// Time by which a slow response may extend the wait of `cluster stop` and `cluster start`.
 pub(crate) const SITE_RESPONSE_TIME: std::time::Duration = std::time::Duration::from_secs(15);
 
+/// How long `vm migrate` waits by default while no memory is transferred.
+pub(crate) const MOVE_TIME: std::time::Duration = std::time::Duration::from_secs(3600);
+
 /// A virtual machine that is to move and still does not after this time stays where it is.
 pub(crate) const MOVE_BEGINS: std::time::Duration = std::time::Duration::from_secs(3);
 

@@ -1,6 +1,7 @@
 //! What a job needs to know before it is carried out, and the word with the SAN before a disk is taken.
 
 mod attach;
+mod saving;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use cluster::agent::Failed;
 use cluster::events::{Code, Note};
-use cluster::model::{Again, Disk, Epoch, Kind, NodeId, Order, Reached, Role, Wish};
+use cluster::model::{Again, Disk, Epoch, Kind, NodeId, Order, Role};
 use cluster::{Job, Place, State, key};
 use consensus::ClusterId;
 use iscsi::chap;
@@ -81,10 +82,13 @@ pub(crate) async fn carry_out(
             }
             let_follow(&inner, &host, &place).await;
             call_off(&inner, &host, &place).await;
-            rest(&inner, &host, &place).await;
+            saving::save(&inner, &host, &place).await;
             host.stop(&place).await?;
         }
-        Job::Kill => host.kill(&place).await?,
+        Job::Kill => {
+            saving::report_kill(&inner, &host, &place);
+            host.kill(&place).await?;
+        }
     }
     Ok(())
 }
@@ -193,39 +197,6 @@ fn patience(inner: &Inner, place: &Place) -> Option<Duration> {
         Some(role.resources.get(&place.resource)?.patience)
     });
     seconds.map(|seconds| Duration::from_secs(seconds.into()))
-}
-
-/// Has a virtual machine keep its memory that goes on later as it is. Whose definition has changed is shut down: it would not
-/// fit.
-async fn rest(inner: &Inner, host: &Host, place: &Place) {
-    let found = inner.look(|state| {
-        let standing = state.roles.get(&place.role)?;
-        // One that has moved has its memory elsewhere.
-        let at = standing.at.as_ref().filter(|at| at.epoch == place.epoch)?;
-        let kind = standing.role.resources.get(&place.resource)?.kind.clone();
-        let moves = standing.role.wish == Wish::Online;
-        // A failure has its own event.
-        let has_failed = at
-            .reached
-            .values()
-            .any(|it| matches!(it, Reached::Failed { .. }));
-        let is_planned = moves && at.order == Order::Stop && !has_failed;
-        standing.keeps_memory().then_some((kind, moves, is_planned))
-    });
-    let Some((kind, moves, is_planned)) = found else {
-        return;
-    };
-    let error = match host.rest(place, &kind, moves).await {
-        Ok(false) if is_planned => {
-            "the guest is not running, or its hardware has changed".to_owned()
-        }
-        Ok(_) => return,
-        Err(error) => error.to_string(),
-    };
-    tracing::warn!(%place, %error, "cannot save the VM's memory; shutting the VM down instead");
-    inner
-        .member
-        .tell(Note::new(Code::MemoryNotKept, &place.role, &error));
 }
 
 /// How a placement began, where that was with a machine that runs already: one that has come from another node, or has

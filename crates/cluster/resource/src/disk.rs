@@ -75,7 +75,7 @@ pub async fn disk_size(initiator: &str, disk: &Disk, secret: Option<&Secret>) ->
 
 impl Disks {
     /// One directory for all placements of a disk: a new one ends what an earlier one has left.
-    fn disk(&self, place: &Place) -> Owned {
+    pub(crate) fn disk(&self, place: &Place) -> Owned {
         let directory = self.directory.join(&place.role).join(&place.resource);
         Owned::new(directory, self.program.clone())
     }

@@ -15,7 +15,7 @@ use vm::{AgentError, agent, tray};
 use crate::host::{Host, Shared};
 use crate::machine::Guest as One;
 use crate::moves::guest;
-use crate::{Trouble, limits, machine, program};
+use crate::{Trouble, limits, machine, program, stall};
 
 impl Host {
     /// Has a virtual machine do something; how it is then. One that is paused stays so, whoever looks at it and however often
@@ -120,15 +120,22 @@ impl Host {
         match record.filter(|record| record.runs && matches!(kind, Kind::Machine { .. })) {
             Some(record) if record.orders.kind == *kind => {
                 let guest = guest(&record.orders)?;
-                let bound = guest.memory_timeout();
+                let bound = guest.patience;
                 // Whoever would let it run meanwhile waits until it is off.
                 let _turn = self.0.asking.acquire(place).await?;
-                let rests = timeout(bound, guest.rest(&self.0, moves)).await;
-                let what = "saving the VM's memory".to_owned();
-                rests.map_err(|_| Trouble::Late { what, bound })?
+                let work = Box::pin(guest.rest(&self.0, moves));
+                let rests = stall::limit(&self.0, &record.orders, work).await;
+                rests.ok_or(vm::memory::MemoryError::Stalled(bound))?
             }
             other => Ok(other.is_none()),
         }
+    }
+
+    /// Whether the resource is a VM that has run here and has not been saved.
+    #[must_use]
+    pub fn is_unsaved_vm(&self, place: &Place) -> bool {
+        let record = self.0.records.get(place);
+        record.is_some_and(|record| record.runs && guest(&record.orders).is_ok())
     }
 
     /// Sets the clock of a guest that stood still while it moved here, or was off. By how many milliseconds it was behind; `None` where no

@@ -21,10 +21,8 @@ use crate::disk::Disks;
 use crate::ended::Ended;
 use crate::family::{Families, Family};
 use crate::growth::Growth;
-use crate::machine::Guest;
-use crate::moves::guest;
 use crate::records::{self, Records};
-use crate::{Confirm, Orders, Trouble, address, agent, capacity};
+use crate::{Confirm, Orders, Trouble, address, agent, capacity, stall};
 
 /// What a host is opened with.
 pub struct Options {
@@ -230,9 +228,9 @@ impl Host {
     #[boxed::future]
     pub async fn start(&self, orders: Orders) -> Result<(), Trouble> {
         self.0.records.begin(&orders)?;
-        let bound = guest(&orders).map_or(orders.patience, Guest::memory_timeout);
-        let started = timeout(bound, self.0.start(&orders)).await;
-        started.map_err(|_| late("the start of", &orders.place, bound))??;
+        let bound = orders.patience;
+        let started = stall::limit(&self.0, &orders, Box::pin(self.0.start(&orders))).await;
+        started.ok_or_else(|| late("the start of", &orders.place, bound))??;
         self.0
             .records
             .add(&orders.place, |record| record.runs = true)
@@ -294,8 +292,9 @@ impl Host {
             said: "it was not started on this node".to_owned(),
         })?;
         let bound = record.orders.patience;
-        let looked = timeout(bound, self.0.look(&record.orders, thorough)).await;
-        let looked = looked.unwrap_or_else(|_| Err(late("the health check of", place, bound)));
+        let work = Box::pin(self.0.look(&record.orders, thorough));
+        let looked = stall::limit(&self.0, &record.orders, work).await;
+        let looked = looked.unwrap_or_else(|| Err(late("the health check of", place, bound)));
         let uses_disks = !matches!(record.orders.kind, Kind::Disk { .. } | Kind::Address { .. });
         match looked {
             // Checks hang with the disk, and so would a restart. The resource is judged when the SAN is back.

@@ -74,6 +74,7 @@ mod passed;
 mod program;
 mod records;
 mod share;
+mod stall;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -107,5 +107,8 @@ pub const MOVE_TARGET_POLL: Duration = Duration::from_secs(1);
 /// A disk move fails after its destination has had no path for this long. Guest writes wait meanwhile.
 pub const MOVE_TARGET_OUTAGE: Duration = Duration::from_secs(5);
 
-/// Saving or loading a VM's memory gets the time at this rate, in MiB/s, in addition to the VM's timeout.
-pub const SAVED_MIB_PER_SECOND: u64 = 50;
+/// How often the traffic of a state disk is read while a VM is saved or loaded.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The bytes in one such interval that count as progress. Reservation checks transfer fewer.
+pub const PROGRESS_BYTES_MIN: u64 = 16 << 10;

@@ -25,6 +25,7 @@ use vm::{Accelerator, Monitor, Served, Setup, growth, memory, moves};
 
 use crate::host::Shared;
 use crate::moves::stir;
+use crate::stall::stalled;
 use crate::tool;
 use crate::{Trouble, limits, passed, program, wall};
 
@@ -46,16 +47,6 @@ impl<'a> Guest<'a> {
             machine,
             patience,
         }
-    }
-
-    /// The timeout of a start or a save. The VM may have gained memory or its state disk since its timeout was chosen.
-    pub(crate) fn memory_timeout(self) -> Duration {
-        let saved = self
-            .machine
-            .memory_on
-            .as_ref()
-            .map_or(0, |_| self.machine.memory);
-        self.patience + Duration::from_secs(u64::from(saved) / limits::SAVED_MIB_PER_SECOND)
     }
 
     /// Starts QEMU and lets its guest run. One that is here already runs on: it has come from another node, or was to go
@@ -91,7 +82,7 @@ impl<'a> Guest<'a> {
         {
             let directory = self.directory(host);
             let disk = (directory.as_path(), &served);
-            match memory::restore(monitor, disk, &whose, self.memory_timeout()).await {
+            match memory::restore(monitor, disk, &whose, self.transfer_stalled(host)).await {
                 Ok(Some(Back::Paused)) => {
                     return host.records.add(self.place, |record| record.paused = true);
                 }
@@ -109,12 +100,16 @@ impl<'a> Guest<'a> {
     /// Has its memory kept on the disk for that, if it has one, and ends QEMU. `moves`: it goes on at once elsewhere, and stays
     /// paused if it is. Returns false if there is no running guest to save.
     pub(crate) async fn rest(self, host: &Shared, moves: bool) -> Result<bool, Trouble> {
-        let first = host.family(self.place).first();
-        let first = first.filter(|first| first.is_alive());
-        let (Some((served, mut whose)), Some(first)) = (self.memory(host), first) else {
+        let Some((served, mut whose)) = self.memory(host) else {
             return Ok(false);
         };
-        vm::freeze::thawed(&self.directory(host)).await?;
+        let directory = self.directory(host);
+        let disk = (directory.as_path(), &served);
+        let first = host.family(self.place).first();
+        let Some(first) = first.filter(|first| first.is_alive()) else {
+            return Ok(false);
+        };
+        vm::freeze::thawed(&directory).await?;
         let mut monitor = self.monitor(host, sockets::MONITOR).await?;
         stir(host, self.place, &mut monitor).await?;
         let paused = is_paused(host, self.place);
@@ -122,6 +117,7 @@ impl<'a> Guest<'a> {
             RunState::Running | RunState::Paused => {}
             // So it is after a reset, and where it has gone on like this from its memory.
             RunState::Prelaunch if paused => {}
+            RunState::Shutdown => return Err(Trouble::Off),
             _ => return Ok(false),
         }
         match Stand::of(&mut monitor).await? {
@@ -132,12 +128,7 @@ impl<'a> Guest<'a> {
         }
         whose.paused = paused && moves;
         host.ended.forget(self.place);
-        let directory = self.directory(host);
-        let disk = (directory.as_path(), &served);
-        let bound = self
-            .memory_timeout()
-            .saturating_sub(limits::SWITCH_OFF_TIME);
-        let saved = memory::save(&mut monitor, disk, &whose, bound).await?;
+        let saved = memory::save(&mut monitor, disk, &whose, self.transfer_stalled(host)).await?;
         monitor.ask(&Quit {}).await?;
         if timeout(limits::SWITCH_OFF_TIME, first.ended())
             .await
@@ -146,7 +137,15 @@ impl<'a> Guest<'a> {
             host.family(self.place).kill().await?;
         }
         saved.confirm().await?;
+        // Without this, a later kill or a restarted service would report the memory as lost.
+        let _ = host.records.add(self.place, |record| record.runs = false);
         Ok(true)
+    }
+
+    /// Completes shortly before the VM's timeout would, which leaves time to clean up.
+    async fn transfer_stalled(self, host: &Shared) -> Duration {
+        let time = self.patience.saturating_sub(limits::SWITCH_OFF_TIME);
+        stalled(host, self, time.max(vm::limits::ANSWER_TIME)).await
     }
 
     /// Where its memory is kept while it is off.

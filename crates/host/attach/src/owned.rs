@@ -383,6 +383,20 @@ impl Owned {
         matches!(status.await, Ok(Ok(status)) if status.state == State::WaitingForPaths)
     }
 
+    /// The bytes that the attach process has read and written, if it answers.
+    #[boxed::future]
+    pub async fn transferred(&self) -> Option<u64> {
+        let directory = self.directory.clone();
+        let status = boxed::spawn_blocking(move || control::ask(&directory, Verb::Status));
+        let paths = status.await.ok()?.ok()?.paths;
+        Some(
+            paths
+                .iter()
+                .map(|path| path.bytes_read + path.bytes_written)
+                .sum(),
+        )
+    }
+
     /// How the disk of an epoch stands: its block device or socket, where it can be used or will be again by itself.
     ///
     /// # Errors

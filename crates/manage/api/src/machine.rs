@@ -74,6 +74,9 @@ pub struct MachineView {
     /// Why the runtime status of a running VM is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub untold: Option<String>,
+    /// Why the VM's memory was not saved at its last stop. Returned only for a single VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub save_error: Option<String>,
 }
 
 /// A possible destination of a VM.

@@ -127,7 +127,11 @@ fn clock() -> u64 {
     })
 }
 
-const MINUTE: Duration = Duration::from_secs(60);
+async fn one_minute() -> Duration {
+    let time = Duration::from_secs(60);
+    tokio::time::sleep(time).await;
+    time
+}
 
 fn kept((socket, export): (String, String), since: u64) -> (Served, Whose) {
     let whose = Whose {
@@ -263,12 +267,12 @@ async fn devices(
         Request::Save { disk, since } => {
             let (served, whose) = kept(disk, since);
             // Its guest stands still for good, and QEMU is ended next.
-            let saved = memory::save(monitor, (directory, &served), &whose, MINUTE).await?;
+            let saved = memory::save(monitor, (directory, &served), &whose, one_minute()).await?;
             saved.confirm().await?;
         }
         Request::Restore { disk, since } => {
             let (served, whose) = kept(disk, since);
-            let restored = memory::restore(monitor, (directory, &served), &whose, MINUTE);
+            let restored = memory::restore(monitor, (directory, &served), &whose, one_minute());
             return Ok(json!(restored.await?.is_some()));
         }
         request => return moved(monitor, request).await,

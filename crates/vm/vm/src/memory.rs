@@ -116,27 +116,21 @@ pub enum MemoryError {
          discard the state and boot the VM"
     )]
     Unfit(String),
-    /// It takes too long.
-    #[error("QEMU command {what} timed out after {} s", bound.as_secs())]
-    Late {
-        /// What.
-        what: &'static str,
-        /// How long it had.
-        bound: Duration,
-    },
+    /// Saving or loading made no progress for this time.
+    #[error("no memory was transferred to or from the state disk for {} s", .0.as_secs())]
+    Stalled(Duration),
 }
 
 /// Writes a machine's memory to its disk. The guest stands still when this returns, for good: QEMU is to be ended, and then
-/// the memory [to be confirmed](Saved::confirm).
+/// the memory [to be confirmed](Saved::confirm). The transfer has no time limit; it fails when `stalled` completes.
 ///
 /// # Errors
 /// See [`MemoryError`]. The guest runs on then, as far as QEMU answers.
-#[boxed::future]
 pub async fn save(
     monitor: &mut Monitor,
     disk: (&Path, &Served),
     whose: &Whose,
-    bound: Duration,
+    stalled: impl Future<Output = Duration> + Send,
 ) -> Result<Saved, MemoryError> {
     let (directory, served) = disk;
     let mut own = connect(directory, served).await?;
@@ -160,7 +154,7 @@ pub async fn save(
             job_id: "make",
             options: json!({"driver": "qcow2", "file": SPACE, "size": 0}),
         };
-        run(monitor, &make, make.job_id, bound).await?;
+        run(monitor, &make, make.job_id).await?;
         add(monitor, served, &[MEMORY]).await?;
         let save = SaveMemory {
             job_id: "save",
@@ -168,13 +162,13 @@ pub async fn save(
             vmstate: MEMORY,
             devices: vec![MEMORY],
         };
-        run(monitor, &save, save.job_id, bound).await?;
+        run(monitor, &save, save.job_id).await?;
         Ok(remove(monitor).await?)
     };
-    if let Err(error) = saved.await {
+    if let Err(error) = unless_stalled(saved, stalled).await {
         // What is left of it is in nobody's way; the next try would find it.
         let _ = remove(monitor).await;
-        monitor.go_on().await?;
+        let _ = monitor.go_on().await;
         return Err(error);
     }
     let whose = whose.clone();
@@ -185,12 +179,11 @@ pub async fn save(
 ///
 /// # Errors
 /// See [`MemoryError`]. The memory is still there, and QEMU is to be ended: it may have a part of it.
-#[boxed::future]
 pub async fn restore(
     monitor: &mut Monitor,
     disk: (&Path, &Served),
     whose: &Whose,
-    bound: Duration,
+    stalled: impl Future<Output = Duration> + Send,
 ) -> Result<Option<Back>, MemoryError> {
     let (directory, served) = disk;
     let mut own = connect(directory, served).await?;
@@ -216,7 +209,7 @@ pub async fn restore(
         vmstate: MEMORY,
         devices: vec![MEMORY],
     };
-    let loaded = run(monitor, &load, load.job_id, bound).await;
+    let loaded = unless_stalled(run(monitor, &load, load.job_id), stalled).await;
     loaded.map_err(|error| match error {
         MemoryError::Failed { why, .. } => MemoryError::Unfit(why),
         error => error,
@@ -227,6 +220,16 @@ pub async fn restore(
         Some(true) => Back::Paused,
         _ => Back::Running,
     }))
+}
+
+async fn unless_stalled(
+    work: impl Future<Output = Result<(), MemoryError>>,
+    stalled: impl Future<Output = Duration>,
+) -> Result<(), MemoryError> {
+    tokio::select! {
+        result = work => result,
+        time = stalled => Err(MemoryError::Stalled(time)),
+    }
 }
 
 async fn connect(directory: &Path, served: &Served) -> io::Result<Disk> {
@@ -271,43 +274,25 @@ async fn remove(monitor: &mut Monitor) -> Result<(), MonitorError> {
     result
 }
 
-/// Has a job done.
+/// Runs a job to its end. QEMU may not answer until then, so the caller must detect a stall.
 async fn run<C: Command>(
     monitor: &mut Monitor,
     command: &C,
     name: &str,
-    bound: Duration,
 ) -> Result<(), MemoryError> {
-    let (what, until) = (C::NAME, Instant::now() + bound);
-    // QEMU may not even acknowledge the command until the job has ended.
-    monitor
-        .ask_within(command, bound.max(limits::ANSWER_TIME))
-        .await?;
+    monitor.ask_within(command, Duration::MAX).await?;
     loop {
-        let left = until.saturating_duration_since(Instant::now());
-        match monitor
-            .ask_within(&QueryJobs {}, left.max(limits::ANSWER_TIME))
-            .await
-        {
-            Ok(jobs) => {
-                if let Some(job) = jobs.iter().find(|job| job.id == name && job.is_over()) {
-                    let id = name.to_owned();
-                    monitor.ask(&Dismiss { id }).await?;
-                    return match job.error.clone() {
-                        Some(why) => Err(MemoryError::Failed { what, why }),
-                        None => Ok(()),
-                    };
-                }
-            }
-            // It does nothing else while it writes.
-            Err(MonitorError::Silent { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
-        if Instant::now() >= until {
-            return Err(MemoryError::Late { what, bound });
+        let jobs = monitor.ask_within(&QueryJobs {}, Duration::MAX).await?;
+        if let Some(job) = jobs.iter().find(|job| job.id == name && job.is_over()) {
+            let id = name.to_owned();
+            monitor.ask(&Dismiss { id }).await?;
+            return match job.error.clone() {
+                Some(why) => Err(MemoryError::Failed { what: C::NAME, why }),
+                None => Ok(()),
+            };
         }
         monitor
-            .event(until.min(Instant::now() + limits::PROGRESS_PAUSE))
+            .event(Instant::now() + limits::PROGRESS_PAUSE)
             .await?;
     }
 }

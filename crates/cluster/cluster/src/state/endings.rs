@@ -111,6 +111,27 @@ impl State {
         Ok(())
     }
 
+    /// Why the memory of a VM was not saved at its last stop, while the event log has that event.
+    #[must_use]
+    pub fn save_error(&self, name: &str) -> Option<&str> {
+        let standing = self.roles.get(name)?;
+        // A running VM has started once since its last stop.
+        let mut starts = u8::from(
+            standing
+                .at
+                .as_ref()
+                .is_some_and(|at| at.order == Order::Run),
+        );
+        for event in self.events.iter().rev().filter(|event| event.about == name) {
+            match event.entry().map(|entry| entry.code) {
+                Some(Code::MemoryNotKept) => return Some(&event.detail),
+                Some(Code::RoleStarted) => starts = starts.checked_sub(1)?,
+                _ => {}
+            }
+        }
+        None
+    }
+
     /// A machine's memory could not be kept: it starts from its disks, on any node.
     pub(super) fn lose_memory(&mut self, name: &str) {
         if !self.knows_endings() {

@@ -421,3 +421,24 @@ fn a_machine_that_runs_stays_as_it_is() {
     assert_eq!((memory(&state), &standing.next), (256, &None));
     assert_eq!((standing.memory_since, standing.kept), (0, None));
 }
+
+#[test]
+fn a_failed_save_is_shown_until_the_next_stop() {
+    let (mut state, epoch) = keeping();
+    let why = "the disk is too small";
+    let restart = end(epoch, Ending::Save, Next::Again);
+    state.apply(1, &restart).unwrap();
+    assert_eq!(state.save_error("mail"), None);
+    let note = Note::new(Code::MemoryNotKept, "mail", why);
+    state.apply(1, &Command::Note { note }).unwrap();
+    ended(&mut state, epoch);
+    assert_eq!(state.save_error("mail"), Some(why));
+    settle(&mut state, &[]);
+    let epoch = runs(&mut state);
+    assert_eq!(state.save_error("mail"), Some(why));
+    state
+        .apply(1, &end(epoch, Ending::Save, Next::Off))
+        .unwrap();
+    ended(&mut state, epoch);
+    assert_eq!(state.save_error("mail"), None);
+}

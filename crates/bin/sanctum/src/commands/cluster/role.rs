@@ -1,6 +1,7 @@
 //! `sanctum cluster role`: what fails over.
 
 pub(super) mod define;
+pub(super) mod saving;
 pub(super) mod settle;
 mod tail;
 
@@ -151,12 +152,10 @@ impl Command {
                 client.start_role(&role).await?;
                 settle::wait(context, &role, Goal::Online, patience).await
             }
-            Self::Stop { role, patience } => {
-                client.stop_role(&role).await?;
-                settle::wait(context, &role, Goal::Offline, patience).await
-            }
+            Self::Stop { role, patience } => settle::stop(context, &role, patience).await,
             Self::Move { role, to, patience } => {
-                let before = find(client.cluster().await?, &role)?;
+                let cluster = client.cluster().await?;
+                let before = find(cluster.clone(), &role)?;
                 let wanted = MoveRole {
                     to: to.node(),
                     post_copy: false,
@@ -166,7 +165,8 @@ impl Command {
                     before: before.epoch,
                 };
                 let place = (role.as_str(), wanted.to.as_deref());
-                settle::wait_on(context, place, goal, patience, async { Ok(()) }).await
+                let confirm = saving::check(context, &cluster, Some(&role), "the VM has moved");
+                settle::wait_on(context, place, goal, patience, confirm).await
             }
             Self::Fail { role, resource } => {
                 let what = FailResource { resource };

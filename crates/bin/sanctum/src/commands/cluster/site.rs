@@ -8,6 +8,7 @@ use api::{ClientError, Code, Problem, problem};
 use clap::Args;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::role::saving;
 use super::status::state_word;
 use crate::cli::Context;
 use crate::commands::{count, nothing_done};
@@ -18,9 +19,10 @@ use crate::{limits, progress};
 /// Options of `cluster stop`.
 #[derive(Args, Debug)]
 pub(crate) struct Stop {
-    /// Seconds to wait until all roles have stopped; 0 only submits the request
-    #[arg(long, alias = "timeout", value_name = "SECONDS", default_value_t = limits::SITE_WAIT_SECONDS)]
-    wait: u32,
+    /// Seconds to wait until all roles have stopped; 0 only submits the request.
+    /// Default: 600, not counting the saving or loading of VMs
+    #[arg(long, alias = "timeout", value_name = "SECONDS")]
+    wait: Option<u32>,
     #[command(flatten)]
     consent: Consent,
 }
@@ -28,9 +30,10 @@ pub(crate) struct Stop {
 /// Options of `cluster start`.
 #[derive(Args, Debug)]
 pub(crate) struct Start {
-    /// Seconds to wait for the service, for quorum and for the roles; 0 only submits the request
-    #[arg(long, alias = "timeout", value_name = "SECONDS", default_value_t = limits::SITE_WAIT_SECONDS)]
-    wait: u32,
+    /// Seconds to wait for the service, for quorum and for the roles; 0 only submits the request.
+    /// Default: 600, not counting the saving or loading of VMs
+    #[arg(long, alias = "timeout", value_name = "SECONDS")]
+    wait: Option<u32>,
     /// Accepted for symmetry with `cluster stop`; this command never prompts
     #[arg(long = "yes", hide = true)]
     _yes: bool,
@@ -42,22 +45,34 @@ impl Stop {
         if !self.consent.given(what, "Stop the cluster?")? {
             return nothing_done(context);
         }
-        let deadline = Instant::now() + Duration::from_secs(self.wait.into());
+        let deadline = deadline(self.wait);
         // Without quorum the nodes stop their roles anyway, so a longer wait would only drain the battery.
         let election = deadline.min(Instant::now() + limits::SITE_QUORUM_TIME);
+        let before = await_quorum(context, election).await?;
         let view = submit(context, election, async || {
             context.client.stop_cluster().await
         })
         .await?;
-        if self.wait == 0 {
+        if self.wait == Some(0) {
             return accepted(context, &view);
         }
         let is_over = |view: &ClusterView| !view.stopped || running(view).all(is_stuck);
-        let view = poll(context, "stopping the roles", deadline, is_over).await?;
+        let view = poll(
+            context,
+            "stopping the roles",
+            deadline,
+            self.wait.is_none(),
+            is_over,
+        )
+        .await?;
         if !view.stopped {
             return Err(reversed("started"));
         }
         require_none(running(&view), "did not stop", is_over(&view))?;
+        let saved = saving::check(context, &before, None, "the cluster is stopped");
+        bounded(Instant::now(), saved)
+            .await?
+            .map_err(|failure| Failure::failed(failure.problem))?;
         let sentence = format!(
             "cluster {} is stopped; shut down the nodes first and the SAN last",
             view.name
@@ -68,23 +83,37 @@ impl Stop {
 
 impl Start {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let deadline = Instant::now() + Duration::from_secs(self.wait.into());
+        let deadline = deadline(self.wait);
         await_quorum(context, deadline).await?;
         // Otherwise the node that boots first would get all roles.
         let remaining = deadline.saturating_duration_since(Instant::now());
         let grace = Instant::now() + limits::SITE_NODES_TIME.min(remaining / 4);
         let is_ready = |view: &ClusterView| !view.stopped || has_all_nodes(view);
-        poll(context, "waiting for the other nodes", grace, is_ready).await?;
+        poll(
+            context,
+            "waiting for the other nodes",
+            grace,
+            false,
+            is_ready,
+        )
+        .await?;
         let view = submit(context, deadline, async || {
             context.client.start_cluster().await
         })
         .await?;
-        if self.wait == 0 {
+        if self.wait == Some(0) {
             return accepted(context, &view);
         }
         let is_over =
             |view: &ClusterView| view.stopped || missing(view).all(|role| role.state == "failed");
-        let view = poll(context, "starting the roles", deadline, is_over).await?;
+        let view = poll(
+            context,
+            "starting the roles",
+            deadline,
+            self.wait.is_none(),
+            is_over,
+        )
+        .await?;
         if view.stopped {
             return Err(reversed("stopped"));
         }
@@ -95,6 +124,10 @@ impl Start {
         lines.extend(skipped.map(describe));
         context.output.done(&view, &lines.join("\n"))
     }
+}
+
+fn deadline(wait: Option<u32>) -> Instant {
+    Instant::now() + Duration::from_secs(wait.unwrap_or(limits::SITE_WAIT_SECONDS).into())
 }
 
 /// The roles that have an owner, except the one that holds the cluster's addresses.
@@ -137,15 +170,21 @@ fn has_all_nodes(view: &ClusterView) -> bool {
 }
 
 /// Returns the first status that satisfies `is_over`, or the last one at the deadline. Tolerates a service restart.
+/// With `extend`, saving and loading VMs postpones the deadline.
 async fn poll(
     context: &Context,
     what: &str,
-    deadline: Instant,
+    mut deadline: Instant,
+    extend: bool,
     is_over: impl Fn(&ClusterView) -> bool,
 ) -> Result<ClusterView, Failure> {
     let _spinner = progress::spinner(what);
+    let mut transfers = saving::TransferTime::default();
     loop {
         let result = bounded(deadline, context.client.cluster()).await?;
+        if extend && let Ok(view) = &result {
+            deadline += transfers.poll(view, None);
+        }
         let is_final = result
             .as_ref()
             .map_or_else(|error| !is_temporary(error), &is_over);
@@ -178,10 +217,13 @@ fn is_temporary(error: &ClientError) -> bool {
     }
 }
 
-async fn await_quorum(context: &Context, deadline: Instant) -> Result<(), Failure> {
-    let view = poll(context, "waiting for quorum", deadline, |view| view.quorum).await?;
+async fn await_quorum(context: &Context, deadline: Instant) -> Result<ClusterView, Failure> {
+    let view = poll(context, "waiting for quorum", deadline, false, |view| {
+        view.quorum
+    })
+    .await?;
     if view.quorum {
-        return Ok(());
+        return Ok(view);
     }
     let what = format!(
         "{} has no quorum, so it runs no roles and cannot stop or start the cluster",

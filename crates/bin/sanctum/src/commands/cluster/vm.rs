@@ -347,6 +347,11 @@ fn told(view: &MachineView, role: &RoleText) -> String {
     let waits = view.waits.as_ref();
     fields.extend(waits.map(|waits| ("migration", format!("{}: {}", waiting(waits), waits.why))));
     fields.extend(places(view));
+    fields.extend(
+        view.save_error
+            .iter()
+            .map(|why| ("last save", format!("failed: {why}"))),
+    );
     match (&view.guest, &view.untold) {
         (Some(guest), _) => fields.extend(of_guest(guest)),
         (None, Some(why)) => fields.push(("guest", format!("unknown: {why}"))),

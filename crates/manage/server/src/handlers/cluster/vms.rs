@@ -65,6 +65,7 @@ fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView
         places: Vec::new(),
         guest: None,
         untold: None,
+        save_error: None,
     })
 }
 
@@ -85,6 +86,7 @@ async fn show(app: App, name: String) -> Result<MachineView> {
             why: why.map(|why| why.to_string()),
         };
         machine.places = state.places(&name).into_iter().map(place).collect();
+        machine.save_error = state.save_error(&name).map(str::to_owned);
         Some(machine)
     };
     let mut machine = known_to_member(&app, one)?.ok_or_else(|| unknown_vm(&name))?;
@@ -160,7 +162,7 @@ async fn end(app: App, name: String, by: By, request: EndMachine) -> Result<Clus
     };
     let command = decide()?;
     let way = match ending {
-        Ending::Save => "saved the state of",
+        Ending::Save => "began to save",
         Ending::ShutDown => "shut down",
         Ending::SwitchOff => "powered off",
     };

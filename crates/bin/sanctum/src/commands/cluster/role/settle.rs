@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use api::cluster::{Kind, Reached, RoleView};
-use api::machine::default_timeout;
 use api::{Code, Problem};
 use clap::Args;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::super::status::state_word;
-use super::{find, remarks, tail};
+use super::{find, remarks, saving, tail};
 use crate::cli::Context;
 use crate::failure::Failure;
 use crate::{limits, output, progress};
@@ -17,16 +16,17 @@ use crate::{limits, output, progress};
 /// How long a command waits for what it asked for.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// Seconds to wait for the result; 0 returns immediately (default: 60, or longer while a VM shuts down)
+    /// Seconds to wait for the result; 0 returns immediately (default: 60, or longer while a VM shuts down, is saved or is loaded)
     #[arg(long = "wait", value_name = "SECONDS")]
     seconds: Option<u32>,
+    /// Minimum default wait.
+    #[arg(skip)]
+    at_least: Duration,
 }
 
 impl Patience {
-    pub(in super::super) const fn of(seconds: u32) -> Self {
-        Self {
-            seconds: Some(seconds),
-        }
+    pub(in super::super) const fn of(seconds: Option<u32>, at_least: Duration) -> Self {
+        Self { seconds, at_least }
     }
 
     /// How long is waited for a role.
@@ -36,17 +36,8 @@ impl Patience {
             Goal::Moved { .. } | Goal::Offline => limits::ROLE_TIME.max(time_to_end(role)),
         };
         let seconds = self.seconds.map(u64::from).map(Duration::from_secs);
-        seconds.unwrap_or_else(|| usual() + time_to_save(role))
+        seconds.unwrap_or_else(|| usual().max(self.at_least))
     }
-}
-
-/// The further time that saving or loading a VM's memory may take.
-fn time_to_save(role: &RoleView) -> Duration {
-    let times = role.role.resources.values().map(|one| match &one.kind {
-        Kind::Machine { machine } if machine.memory_on.is_some() => default_timeout(machine),
-        _ => 0,
-    });
-    Duration::from_secs(times.map(u64::from).sum())
 }
 
 /// How long the virtual machine of a role may take until it is off: its memory may be tried to be kept before its guest is shut down,
@@ -152,6 +143,18 @@ pub(in super::super) async fn wait(
     wait_on(context, (name, None), goal, patience, async { Ok(()) }).await
 }
 
+/// Stops a role and waits for that. Fails if a VM that was to be saved has lost its memory.
+pub(in super::super) async fn stop(
+    context: &Context,
+    name: &str,
+    wait: Patience,
+) -> Result<(), Failure> {
+    let before = context.client.cluster().await?;
+    context.client.stop_role(name).await?;
+    let confirm = saving::check(context, &before, Some(name), "the VM has stopped");
+    wait_on(context, (name, None), Goal::Offline, wait, confirm).await
+}
+
 /// As [`wait`], and fails if the role ends up on another node than `to`, or if `confirm` fails then.
 pub(in super::super) async fn wait_on(
     context: &Context,
@@ -166,9 +169,14 @@ pub(in super::super) async fn wait_on(
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut missed_since, mut reached_since) = (None, None);
     let mut follower = tail::Follower::new();
+    let (mut transfers, mut extra) = (saving::TransferTime::default(), Duration::ZERO);
     let (role, patience) = loop {
         looks.tick().await;
-        let role = find(context.client.cluster().await?, name)?;
+        let cluster = context.client.cluster().await?;
+        if patience.seconds.is_none() {
+            extra += transfers.poll(&cluster, Some(name));
+        }
+        let role = find(cluster, name)?;
         let patience = patience.bound(&role, goal);
         let why = role.why.iter().map(|why| format!(": {why}"));
         let stands = state_word(&role.state).to_owned() + &why.collect::<String>();
@@ -178,7 +186,7 @@ pub(in super::super) async fn wait_on(
             .then(|| reached_since.unwrap_or_else(Instant::now));
         let is_stable = |since: Instant| since.elapsed() >= goal.stable_time(&role);
         let is_over = reached_since.is_some_and(is_stable) || goal.stays(&role).is_some();
-        if is_over || began.elapsed() >= patience {
+        if is_over || began.elapsed() >= patience + extra {
             break (role, patience);
         }
         if context.output.format == output::Format::Table {
@@ -210,18 +218,21 @@ pub(in super::super) async fn wait_on(
         );
         return context.output.done(&role, &sentence);
     }
-    Err(match goal.stays(&role) {
-        Some(why) => stayed(name, Some(why.clone())),
-        None => {
-            let mut failure = not_reached(&role, goal);
-            let output = tail::fetch(context, &role).await;
-            failure
-                .problem
-                .details
-                .extend(output.iter().map(tail::block));
-            failure
-        }
-    })
+    Err(explain(context, &role, goal).await)
+}
+
+/// Why a role has not reached its goal.
+async fn explain(context: &Context, role: &RoleView, goal: Goal) -> Failure {
+    if let Some(why) = goal.stays(role) {
+        return stayed(&role.name, Some(why.clone()));
+    }
+    let mut failure = not_reached(role, goal);
+    let output = tail::fetch(context, role).await;
+    failure
+        .problem
+        .details
+        .extend(output.iter().map(tail::block));
+    failure
 }
 
 /// Fails if a role runs on another node than the one it was sent to.
@@ -314,7 +325,7 @@ mod tests {
     fn how_long_is_waited() {
         let mut role = find(well(), "db").unwrap();
         let seconds = |role: &RoleView, goal| {
-            let patience = Patience { seconds: None };
+            let patience = Patience::of(None, Duration::ZERO);
             patience.bound(role, goal).as_secs()
         };
         assert_eq!(seconds(&role, Goal::Offline), 60);
@@ -329,7 +340,12 @@ mod tests {
         role.role.resources.insert("machine".to_owned(), machine);
         assert!(seconds(&role, Goal::Offline) > 240);
         assert_eq!(seconds(&role, Goal::Online), 60);
-        assert_eq!(Patience::of(5).bound(&role, Goal::Offline).as_secs(), 5);
+        assert_eq!(
+            Patience::of(Some(5), Duration::MAX)
+                .bound(&role, Goal::Offline)
+                .as_secs(),
+            5
+        );
     }
 
     #[test]

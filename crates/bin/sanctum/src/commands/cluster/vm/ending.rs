@@ -43,11 +43,11 @@ impl Stop {
                 ..EndMachine::default()
             };
             client.end_machine(vm, &how).await?;
+            settle::wait(context, vm, Goal::Offline, self.patience).await
         } else {
             client.machine(vm).await?;
-            client.stop_role(vm).await?;
+            settle::stop(context, vm, self.patience).await
         }
-        settle::wait(context, vm, Goal::Offline, self.patience).await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::cluster::{ClusterEventQuery, MoveRole};
+use api::cluster::MoveRole;
 use api::machine::{EndMachine, Ending, Journey, MachineView, Phase, Progress, Then};
 use api::{ClientError, Code, Problem};
 use clap::Args;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::super::events::time;
 use super::super::role::Destination;
+use super::super::role::saving;
 use super::super::role::settle::{self, Goal, Patience};
 use crate::cli::Context;
 use crate::failure::Failure;
@@ -33,9 +34,10 @@ pub(crate) struct Move {
     /// Shut down the VM and start it on the destination
     #[arg(long = "shutdown", alias = "shut-down", conflicts_with_all = ["post_copy", "saved"])]
     shut_down: bool,
-    /// Seconds to wait for the result; 0 returns immediately. The migration continues after the command exits
-    #[arg(long = "wait", value_name = "SECONDS", default_value_t = 3600)]
-    seconds: u32,
+    /// Seconds to wait for the result; 0 returns immediately. The migration continues after the command exits.
+    /// Default: 3600, not counting the transfer of memory
+    #[arg(long = "wait", value_name = "SECONDS")]
+    seconds: Option<u32>,
 }
 
 /// What a move came to.
@@ -62,20 +64,14 @@ impl Move {
         };
         let asked = client.move_role(vm, &wanted).await;
         asked.map_err(|error| refused(error, &before, wanted.to.as_deref()))?;
-        if self.seconds == 0 {
+        if self.seconds == Some(0) {
             let sentence = format!(
                 "migration of VM {vm} requested; check progress with `sanctum vm show {vm}`"
             );
             return context.output.done(&before, &sentence);
         }
         let bar = progress::share(&format!("migrating {vm}"));
-        let end = follow(
-            context,
-            (&before, wanted.to.as_deref()),
-            Duration::from_secs(self.seconds.into()),
-            &bar,
-        )
-        .await;
+        let end = follow(context, (&before, wanted.to.as_deref()), self.seconds, &bar).await;
         bar.finish_and_clear();
         let end = end?;
         let journey = noted(context, vm, known, &end).await?;
@@ -115,11 +111,10 @@ impl Move {
             next: Then::Elsewhere,
             to: self.to.node(),
         };
-        let known = context.client.cluster().await?.events;
-        let after = known.last().map(|event| event.id);
+        let cluster = context.client.cluster().await?;
         let confirm = async {
             match self.saved {
-                true => check_memory(context, before, after).await,
+                true => saving::check(context, &cluster, Some(&self.vm), "the VM has moved").await,
                 false => Ok(()),
             }
         };
@@ -132,46 +127,11 @@ impl Move {
             context,
             (&self.vm, how.to.as_deref()),
             goal,
-            Patience::of(self.seconds),
+            Patience::of(self.seconds, limits::MOVE_TIME),
             confirm,
         )
         .await
     }
-}
-
-/// Fails if an event after `after` says that a VM which was to be saved may have booted instead.
-async fn check_memory(
-    context: &Context,
-    before: &MachineView,
-    after: Option<u64>,
-) -> Result<(), Failure> {
-    const NODE_LOST: u32 = 101;
-    const NODE_REBOOTED: u32 = 102;
-    const NODE_OFF: u32 = 110;
-    const RESOURCE_FAILED: u32 = 303;
-    const MEMORY_NOT_KEPT: u32 = 318;
-    let (vm, limit) = (&before.role, Some(usize::MAX));
-    let query = ClusterEventQuery { after, limit };
-    for event in context.client.cluster_events(&query).await? {
-        let cause = match event.number {
-            MEMORY_NOT_KEPT if event.subject == *vm => "it lost its memory and booted",
-            RESOURCE_FAILED if event.subject.split('/').next() == Some(vm) => {
-                "it failed meanwhile, so it may have booted"
-            }
-            NODE_LOST | NODE_REBOOTED | NODE_OFF
-                if before.node.as_ref() == Some(&event.subject) =>
-            {
-                "its node failed, so it may have booted"
-            }
-            _ => continue,
-        };
-        let what = format!("VM {vm} has moved, but {cause}");
-        return Err(Problem::new(Code::Refused, what)
-            .detail(event.message)
-            .next(event.next_step)
-            .into());
-    }
-    Ok(())
 }
 
 /// Why a machine does not move to a node, and which ones would have it. Where no node was named the reason tells of all.
@@ -192,10 +152,11 @@ fn refused(error: ClientError, before: &MachineView, to: Option<&str>) -> Failur
 async fn follow(
     context: &Context,
     (before, to): (&MachineView, Option<&str>),
-    patience: Duration,
+    seconds: Option<u32>,
     bar: &ProgressBar,
 ) -> Result<End, Failure> {
-    let began = Instant::now();
+    let limit = seconds.map_or(limits::MOVE_TIME, |it| Duration::from_secs(it.into()));
+    let mut began = Instant::now();
     let mut looks = tokio::time::interval(limits::ROLE_LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut idle_since = None;
@@ -234,7 +195,11 @@ async fn follow(
         if idle_since.is_some_and(|since: Instant| since.elapsed() >= limits::MOVE_BEGINS) {
             return Ok(End::Stayed);
         }
-        if began.elapsed() >= patience {
+        // The node cancels a migration that stalls.
+        if seconds.is_none() && moves.is_some() {
+            began = Instant::now();
+        }
+        if began.elapsed() >= limit {
             return Ok(End::Open);
         }
     }
