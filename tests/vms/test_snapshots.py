@@ -98,6 +98,20 @@ def test_long_a_rollback_discards_the_saved_memory(place):
     assert wait.until("the guest counts", counter, 60) < high
 
 
+def test_health_warns_of_a_small_state_disk(place):
+    node = place.nodes[0]
+
+    def health():
+        return node.run([str(node.programs / "sanctum"), "health"], check=False).stdout
+
+    sanctum(node, "cluster", "disk", "create", "small", "--size=70M")
+    sanctum(node, "vm", "create", "saved", "--disk=8M", "--state-disk=small", *SMALL)
+    remedy = "cluster disk resize small --size 71M"
+    wait.until("the warning", lambda: remedy in health(), 60, 1)
+    sanctum(node, *remedy.split())
+    wait.until("the end of the warning", lambda: "state-disk-small" not in health(), 60, 1)
+
+
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("victim", ["node", "san"])
 def test_long_a_vm_starts_only_when_an_interrupted_rollback_is_finished(place, victim):

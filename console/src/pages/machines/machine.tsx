@@ -224,11 +224,6 @@ function Stand({ machine }: { machine: Machine }) {
   const { guest, untold, waits } = machine;
   return (
     <>
-      {machine.save_error && (
-        <Alert isInline variant="warning" title="The VM's memory was not saved at its last stop">
-          Cause: {machine.save_error}. A VM that was not saved boots from its disks.
-        </Alert>
-      )}
       <Facts
         facts={[
           ["Status", machine.machine.template ? "Template" : stateOf(machine)],
@@ -243,6 +238,11 @@ function Stand({ machine }: { machine: Machine }) {
           ["Migration queued", waits && `${waits.to ? `To ${waits.to}: ` : ""}${waits.why}`],
         ]}
       />
+      {machine.save_error && (
+        <Alert isInline className="below" variant="warning" title="The VM's memory was not saved at its last stop">
+          Cause: {machine.save_error}. Check the size and content of the state disk.
+        </Alert>
+      )}
       {guest?.progress && (
         <div className="below">
           <MoveProgress move={guest.progress} />

@@ -230,7 +230,7 @@ catalogue! {
         "Set the clock in the guest, or enable NTP there.";
     MachineOff = 317, "machine-off", Info, "The guest shut down; the VM stays off.",
         "The guest operating system powered off the VM.", "To start the VM again, run `sanctum vm start VM`.";
-    MemoryNotKept = 318, "memory-not-kept", Warning, "The VM's memory could not be saved, so the VM was shut down.",
+    MemoryNotKept = 318, "memory-not-kept", Warning, "The VM's memory could not be saved, so the guest is shut down or, if that fails, powered off.",
         "The state disk is too small, contains other data or does not respond.",
         "Fix or replace the disk that `state-disk` names in the VM's definition.";
     RoomShort = 320, "room-short", Warning, "The cluster lacks the capacity to fail over all VMs if one node fails.",

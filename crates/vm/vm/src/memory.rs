@@ -103,7 +103,7 @@ pub enum MemoryError {
     #[error(transparent)]
     Monitor(#[from] MonitorError),
     /// It failed.
-    #[error("QEMU command {what} failed: {why}")]
+    #[error("QEMU command {what} failed on the state disk: {why}")]
     Failed {
         /// What.
         what: &'static str,

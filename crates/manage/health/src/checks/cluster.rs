@@ -36,6 +36,7 @@ impl Cluster<'_> {
         checks.extend(self.storage(&mut findings.unknown));
         checks.extend(self.unreachable_hosts(&mut findings.unknown));
         checks.extend(self.clock_skew());
+        checks.extend(self.small_state_disks());
         checks.extend(self.unmanaged_services());
         checks
             .iter_mut()
@@ -296,6 +297,25 @@ impl Cluster<'_> {
                 .cause("the service has left the site, or it does not know the nodes of a restored cluster")
                 .remedy(format!("run `sanctum site prepare` on {host}, then `sanctum site add` with the new token"));
             (peer.error.is_none() && peer.report.clock > 0 && !peer.report.managed).then_some(check)
+        })
+    }
+
+    /// A save succeeds while most of the memory is unused, so a trial would not find this. Only pool disks have a known size.
+    fn small_state_disks(&self) -> impl Iterator<Item = HealthCheck> {
+        self.state.roles.iter().filter_map(|(vm, standing)| {
+            let disk = standing.role.memory_disk()?;
+            let size = self.state.disks.get(disk)?.volume.as_ref()?.size >> 20;
+            let needed = (u64::from(standing.role.machine()?.memory) * 11).div_ceil(10);
+            (size < needed).then(|| {
+                let message = format!("VM {vm} may lose its memory when it is saved");
+                HealthCheck::new(Warning, "state-disk-small", vm, message)
+                    .cause(format!(
+                        "state disk {disk} has {size} MiB, and needs {needed} MiB"
+                    ))
+                    .remedy(format!(
+                        "run `sanctum cluster disk resize {disk} --size {needed}M`"
+                    ))
+            })
         })
     }
 

@@ -70,9 +70,7 @@ impl Stop {
         }
         require_none(running(&view), "did not stop", is_over(&view))?;
         let saved = saving::check(context, &before, None, "the cluster is stopped");
-        bounded(Instant::now(), saved)
-            .await?
-            .map_err(|failure| Failure::failed(failure.problem))?;
+        bounded(Instant::now(), saved).await??;
         let sentence = format!(
             "cluster {} is stopped; shut down the nodes first and the SAN last",
             view.name

@@ -119,9 +119,8 @@ pub(in super::super) async fn check(
         return Ok(());
     }
     let problem = problem!(Refused, "{done}, but saving did not succeed").detail(losses.join("\n"));
-    Err(problem
-        .next("fix the cause before the next stop; a VM that was not saved boots from its disks")
-        .into())
+    let next = "check the size and content of the VM's state disk";
+    Err(Failure::failed(problem.next(next)))
 }
 
 fn loss(vm: &RoleView, events: &[ClusterEvent]) -> Option<String> {
@@ -140,7 +139,7 @@ fn loss(vm: &RoleView, events: &[ClusterEvent]) -> Option<String> {
             _ => return None,
         };
         Some(format!(
-            "VM {} {verb} its memory: {}",
+            "VM {} {verb} its memory. {}",
             vm.name, event.message
         ))
     })

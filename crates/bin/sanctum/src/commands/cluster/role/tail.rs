@@ -53,12 +53,16 @@ impl Follower {
         if Instant::now() < self.due {
             return lines;
         }
+        let is_first = self.seen.is_empty();
         for one in fetch(context, role).await {
             let source = format!("{} on {}", one.resource, one.node);
             let seen = self.seen.entry(source.clone()).or_default();
             let new = appended(seen, &one.lines).iter();
             lines.extend(new.map(|line| output::plain(&format!("{source}: {line}"))));
             *seen = one.lines;
+        }
+        if is_first && !lines.is_empty() {
+            lines.insert(0, "output so far, including earlier runs:".to_owned());
         }
         self.due = Instant::now() + limits::ROLE_OUTPUT_POLL;
         lines
