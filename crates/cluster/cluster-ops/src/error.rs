@@ -52,6 +52,16 @@ pub enum Error {
     /// The service stopped during a workflow. Holds the changes since its start.
     #[error("the service stopped during the task; since its start, {0}")]
     Interrupted(String),
+    /// The service stopped before a workflow's last step, and the cluster cannot be asked what has changed.
+    #[error(
+        "the service stopped before the task was complete; its steps so far may be in effect, and this node has no quorum to check them"
+    )]
+    InterruptedWithoutQuorum,
+    /// The service stopped before the last step of this node's eviction or of the cluster's destruction.
+    #[error(
+        "the service stopped before the task was complete; every step has succeeded except the removal of the cluster's database from this host"
+    )]
+    DatabaseLeft,
     /// This host cannot take part in a restore.
     #[error("cannot restore the cluster: {0} is already a cluster node")]
     AlreadyNode(String),
@@ -96,6 +106,8 @@ pub enum Error {
     Command(#[from] AskError),
 }
 
+const WITHOUT_QUORUM: &str = "run `sanctum cluster status` on the other nodes; only if this node was evicted or the \
+    cluster destroyed, run `sanctum cluster forget` here";
 const AFTER_INTERRUPTION: &str = "compare the task's steps with `sanctum cluster status`, then make the missing changes. \
     To complete a host of a site, run `sanctum site prepare` on it, and `sanctum site add` with the new token. \
     On a removed node, run `sanctum cluster forget`; on a removed witness, add `--witness-of CLUSTER`";
@@ -163,6 +175,8 @@ impl Error {
                 "nothing was changed; fix the reported problem, then repeat the command"
             }
             Self::Interrupted(_) => AFTER_INTERRUPTION,
+            Self::InterruptedWithoutQuorum => WITHOUT_QUORUM,
+            Self::DatabaseLeft => "run `sanctum cluster forget` on this host",
             Self::UnknownNode(_) => "list the nodes with `sanctum cluster node list`",
             Self::NodeDown(_) => {
                 "use `--force` to evict it anyway, and run `sanctum cluster forget` on the node when it is back"

@@ -25,3 +25,6 @@ pub(crate) const CATCH_UP_TIME_MAX: Duration = Duration::from_mins(5);
 
 /// Pause between two requests to such a node.
 pub(crate) const CATCH_UP_POLL: Duration = Duration::from_secs(1);
+
+/// How long a workflow that is known to be incomplete waits for quorum to list its changes.
+pub(crate) const OUTCOME_DETAILS_TIME: Duration = Duration::from_secs(30);

@@ -128,10 +128,23 @@ impl Goal {
         if self.is_finished {
             return Ok(());
         }
-        let deadline = node::now() + crate::limits::OUTCOME_TIME_MAX;
+        // A workflow that had not reached its last step has failed, so quorum only adds details.
+        let deadline = node::now()
+            + match self.last {
+                Some(_) => crate::limits::OUTCOME_TIME_MAX,
+                None => crate::limits::OUTCOME_DETAILS_TIME,
+            };
         let state = loop {
             if matches!(host.needs_membership(), Err(Error::NotANode)) {
                 break None;
+            }
+            // The database is still here, and no other member will give this host quorum again.
+            if self
+                .last
+                .as_ref()
+                .is_some_and(|it| it.change == Change(Part::Membership, false))
+            {
+                return Err(Error::DatabaseLeft);
             }
             if let Some(Change(Part::Voter(old), _)) = self.last.as_ref().map(|it| &it.change)
                 && let Some(voter) = host.first_voter()
@@ -148,6 +161,9 @@ impl Goal {
                 break Some(node.member().voter().look(State::clone));
             }
             if node::now() > deadline {
+                if self.last.is_none() {
+                    return Err(Error::InterruptedWithoutQuorum);
+                }
                 let unknown = "this node has not regained quorum, so the outcome is unknown";
                 return Err(Error::Interrupted(unknown.to_owned()));
             }

@@ -36,6 +36,8 @@ pub fn cluster_problem(error: impl Into<Error>) -> Problem {
         | Error::NotCreated(_)
         | Error::NotRestored(_)
         | Error::Interrupted(_)
+        | Error::InterruptedWithoutQuorum
+        | Error::DatabaseLeft
         | Error::StopUnconfirmed(_)
         | Error::NodeDown(_)
         | Error::HasQuorum
