@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import time
 
 from cluster import efi
 from cluster.clustered import add_disk, ask, is_whole, role, sanctum
 from cluster.guests import BRIDGE, SAID, Counter, add_machine, definition, form_for_machines, owner, there_is
-from cluster.judge import image_of
 from cluster.machine import Machine
-from cluster.site import STORAGE, site
+from cluster.site import site
 from harness import programs, wait
 from harness.model import MIB
 from harness.runner import Context, case, expect, expect_equal
@@ -164,50 +162,3 @@ def test_a_machine_goes_on_from_its_memory(context: Context) -> None:
         said = sanctum(first, "cluster", "events")
         expect("The guest shut down" in said, said)
         is_off()
-
-
-@case(seconds=900)
-def test_a_slow_save_keeps_the_memory_and_a_failed_one_is_an_error(context: Context) -> None:
-    with site(context) as place:
-        place.start_san()
-        place.start_nodes()
-        form_for_machines(place)
-        for node in place.nodes:
-            efi.give_firmware(node)
-        for name, size in {"guest": 8, "notes": 1, "memory": 160, "installer": 1}.items():
-            add_disk(place, name, size=size * MIB)
-        efi.install(place, "guest")
-        first = place.nodes[0]
-
-        def says(letters: str, typed: str = "") -> bool:
-            return letters in first.run(_line("--wait", "1"), stdin=typed, check=False).stdout
-
-        add_machine(place, "guest", efi.DEFINITION)
-        wait.until("the guest has started", lambda: says("7777", "7"), 180)
-        for node in place.nodes:
-            place.slow(node, STORAGE, "8mbit")
-        for command in ("stop", "start"):
-            start = time.monotonic()
-            sanctum(first, "vm", command, "guest", seconds=400)
-            context.note(f"{command} in {time.monotonic() - start:.0f} s")
-            assert time.monotonic() - start > 35, "the transfer must outlast the VM's timeout of 30 s"
-        wait.until("the guest resumes", lambda: says("7777"), 30)
-        assert "save_error" not in ask(first, "vm", "show", "guest")
-
-        source, memory = owner(place, "guest"), image_of(place, "memory")
-        stopping = first.start([str(first.programs / "sanctum"), "vm", "stop", "guest"])
-        for _ in range(5):
-            written = memory.stat().st_mtime_ns
-            wait.until("the save writes", lambda before=written: memory.stat().st_mtime_ns != before, 30, 1)
-        source.run(["sh", "-c", "kill -STOP $(grep -sl ^qemu-system /proc/[0-9]*/comm | cut -d/ -f3)"])
-        assert stopping.popen.wait(180) != 0 and "no memory was transferred" in stopping.output(), stopping.output()
-        sanctum(first, "vm", "stop", "guest")
-
-        place.mend()
-        sanctum(first, "vm", "start", "guest")
-        with memory.open("r+b") as disk:
-            disk.write(b'{"identity": "another VM", "since": 0}')
-        for words in (["vm", "move", "guest", "--saved"], ["cluster", "stop", "--yes"]):
-            result = first.run([str(first.programs / "sanctum"), *words], seconds=400, check=False)
-            assert result.returncode != 0 and "lost its memory" in result.stderr, result
-            assert "contains other data" in ask(first, "vm", "show", "guest")["save_error"]

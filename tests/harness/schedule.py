@@ -23,7 +23,7 @@ LONG = (
     "cluster/test_failover.py::*",
     "cluster/test_faults.py::test_networks_are_cut",
     "cluster/test_faults.py::test_services_are_killed",
-    "cluster/test_gateways.py::test_long_*",
+    "cluster/*::test_long_*",
     "hostile/test_gateways.py::test_long_*",
     "cluster/test_machines.py::test_a_paused_machine_moves",
     "cluster/test_moving.py::test_every_fault_*",

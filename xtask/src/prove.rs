@@ -245,12 +245,13 @@ fn gateway_upgrade(root: &Path) -> Vec<Figure> {
 /// Work that is throttled to take 20 minutes, and work that stalls.
 fn slow_work(root: &Path) -> Vec<Figure> {
     vec![measured(
-        "a slow migration, disk move, import, backup and restore",
+        "a slow migration, disk move, import, backup, restore and host shutdown",
         || {
             let words = [
                 "vms/test_slow_work.py",
                 "tests/backup/test_slow_jobs.py",
-                "-n2",
+                "tests/manual/test_shutdown.py",
+                "-n3",
                 "--dist=loadfile",
             ];
             let mut run = Run::suite(root, &words);

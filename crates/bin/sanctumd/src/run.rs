@@ -248,15 +248,19 @@ async fn drain_for_shutdown(host: &ClusterHost) {
     };
     tracing::info!("the host is shutting down: draining this node");
     let time = cluster_ops::SHUTDOWN_TIME_MAX + limits::LEAVE_TIME_MAX;
-    notify(&[
-        NotifyState::Status("Moving roles to other nodes"),
-        NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX)),
-    ]);
-    let _ = boxed::spawn_on(
+    let mut drain = boxed::spawn_on(
         host.runtime(),
         async move { node.drain_for_shutdown().await },
-    )
-    .await;
+    );
+    loop {
+        notify(&[
+            NotifyState::Status("Moving roles to other nodes"),
+            NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX)),
+        ]);
+        if timeout(time / 2, &mut drain).await.is_ok() {
+            return;
+        }
+    }
 }
 
 /// Does `work` unless a signal ends the service before; gives the signal then.

@@ -1,7 +1,7 @@
 //! What a job needs to know before it is carried out, and the word with the SAN before a disk is taken.
 
 mod attach;
-mod saving;
+pub(crate) mod saving;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ pub(crate) async fn carry_out(
             host.stop(&place).await?;
         }
         Job::Kill => {
-            saving::report_kill(&inner, &host, &place);
+            saving::record_kill(&inner, &host, &place);
             host.kill(&place).await?;
         }
     }

@@ -111,10 +111,10 @@ pub const SHUTDOWN_POLL: Duration = Duration::from_millis(250);
 /// At a shutdown, the remaining roles are stopped when no VM has been migrating for this long.
 pub const SHUTDOWN_IDLE_TIME: Duration = Duration::from_secs(10);
 
-/// At a shutdown, the remaining roles are stopped after this time, even if they are migrating.
+/// At a shutdown, VMs that still wait to migrate are stopped this long after the last transfer of VM memory.
 pub const SHUTDOWN_MOVE_TIME: Duration = Duration::from_mins(22);
 
-/// Longest delay of a host's shutdown. After 30 minutes, systemd's shutdown targets kill all processes.
+/// Longest delay of a host's shutdown after the last transfer of VM memory.
 pub const SHUTDOWN_TIME_MAX: Duration = Duration::from_mins(27);
 
 /// How long a SAN has to report its portals, and a gateway to accept a membership.

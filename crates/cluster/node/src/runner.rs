@@ -283,7 +283,13 @@ async fn lease(inner: Arc<Inner>, news: mpsc::Sender<News>, is_idle: bool) {
 async fn say(inner: Arc<Inner>, mut said: mpsc::Receiver<Command>) {
     while let Some(command) = said.recv().await {
         // Whatever comes of it, the agent says again what the state does not show.
-        let asked = timeout(2 * inner.timing.silence, inner.member.ask(command)).await;
+        let report = async {
+            if let Command::Ended { name, epoch } = &command {
+                crate::jobs::saving::report_loss(&inner, name, *epoch).await?;
+            }
+            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(inner.member.ask(command).await?)
+        };
+        let asked = timeout(2 * inner.timing.silence, report).await;
         if !matches!(asked, Ok(Ok(_))) {
             tracing::debug!(?asked, "cannot commit a status report");
         }

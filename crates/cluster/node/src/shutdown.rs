@@ -5,26 +5,21 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cluster::command::Cause;
-use cluster::model::{NodeId, NodeWish, Order};
+use cluster::model::{Kind, Life, NodeId, NodeWish, Order, Reached};
 use cluster::{Command, State};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::limits;
 use crate::node::{Inner, Node};
 
 impl Node {
     /// Moves this node's roles to other nodes, and stops in order those that cannot move.
-    /// Returns within [`limits::SHUTDOWN_TIME_MAX`].
+    /// Returns within [`limits::SHUTDOWN_TIME_MAX`] after the last transfer of VM memory.
     #[boxed::future]
     pub async fn drain_for_shutdown(&self) {
         let inner = &self.inner;
         let Some(node) = inner.id() else { return };
-        if timeout(limits::SHUTDOWN_TIME_MAX, drain(inner, node))
-            .await
-            .is_err()
-        {
-            tracing::error!("shutting down although some roles have not stopped");
-        }
+        drain(inner, node).await;
     }
 }
 
@@ -37,17 +32,25 @@ async fn drain(inner: &Inner, node: NodeId) {
     }
     let began = crate::now();
     let (mut last_quorum, mut last_move): (Instant, Instant) = (began, began);
+    let mut last_transfer = began;
     loop {
         let now = crate::now();
+        if now - last_transfer >= limits::SHUTDOWN_TIME_MAX {
+            tracing::error!("shutting down although some roles have not stopped");
+            return;
+        }
         if inner.member.voter().read().await.is_ok() {
             last_quorum = now;
+            if inner.look(is_transferring) {
+                last_transfer = now;
+            }
             let (is_busy, is_here) =
                 inner.look(|state| progress(state, node, now - began < limits::SHUTDOWN_IDLE_TIME));
             if is_busy {
                 last_move = now;
             }
             let gives_up = now - last_move >= limits::SHUTDOWN_IDLE_TIME
-                || now - began >= limits::SHUTDOWN_MOVE_TIME;
+                || now - last_transfer >= limits::SHUTDOWN_MOVE_TIME;
             let commands = inner.look(|state| next(state, node, gives_up));
             if commands.is_empty() && !is_here && (gives_up || !holds_the_vote(inner)) {
                 return;
@@ -66,6 +69,29 @@ async fn drain(inner: &Inner, node: NodeId) {
 
 fn wish(state: &State, node: NodeId) -> Option<NodeWish> {
     state.nodes.get(&node).map(|node| node.wish)
+}
+
+/// Whether VM memory is being migrated or saved for a drain or a cluster stop. Such a transfer ends by itself if it stalls.
+fn is_transferring(state: &State) -> bool {
+    let is_leaving = |node| {
+        state.nodes.get(&node).is_some_and(|it| {
+            it.life != Life::Down && (state.stopped || it.wish == NodeWish::Drained)
+        })
+    };
+    state.roles.values().any(|standing| {
+        standing.at.as_ref().is_some_and(|at| {
+            let is_saving = standing.keeps_memory()
+                && standing.role.resources.iter().any(|(name, resource)| {
+                    matches!(resource.kind, Kind::Machine { .. })
+                        && at.reached.get(name) == Some(&Reached::Stopping)
+                });
+            // A migration that keeps failing is retried forever.
+            let is_migrating =
+                standing.moving.is_some() && standing.stays < cluster::limits::STAYS_MAX;
+            (is_saving || is_migrating) && is_leaving(at.node)
+                || standing.follows_from.is_some_and(is_leaving)
+        })
+    })
 }
 
 /// Whether a VM is leaving the node or waits for its turn, and whether the node is still needed.
@@ -106,6 +132,10 @@ fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
         let wish = NodeWish::Drained;
         return vec![Command::WishNode { node, wish }];
     }
+    let is_last = state
+        .nodes
+        .values()
+        .all(|it| it.life == Life::Down || it.wish == NodeWish::Drained);
     let stop = |(name, standing): (&String, &cluster::Standing)| {
         let at = standing.at.as_ref()?;
         let cannot_move = standing.homeless && !state.is_stopped(name);
@@ -113,7 +143,11 @@ fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
             Command::Stop {
                 name: name.clone(),
                 epoch: at.epoch,
-                cause: Cause::Moves,
+                // A move discards memory that no other node can load, but this VM waits for its own node.
+                cause: match is_last && standing.keeps_memory() {
+                    true => Cause::Offline,
+                    false => Cause::Moves,
+                },
             }
         })
     };

@@ -14,6 +14,7 @@ use vm::{AgentError, agent, tray};
 
 use crate::host::{Host, Shared};
 use crate::machine::Guest as One;
+use crate::machine::memory::Transfer;
 use crate::moves::guest;
 use crate::{Trouble, limits, machine, program, stall};
 
@@ -31,7 +32,7 @@ impl Host {
     ) -> Result<Guest, Trouble> {
         let host = &self.0;
         let record = self.machine(place)?;
-        if !record.runs {
+        if !record.runs || matches!(record.transfer, Some(Transfer::Saved(_))) {
             return Err(Trouble::NotHere(place.resource.clone()));
         }
         let one = guest(&record.orders)?;
@@ -110,32 +111,35 @@ impl Host {
     /// this. Then it is off, and what is left of it is ended by [`stop`](Self::stop). `moves`: it is to go on at once elsewhere, and
     /// one that is paused stays so.
     ///
-    /// Returns false if a started VM could not be saved in its current state.
+    /// Returns false if the VM could not be saved in its current state.
     ///
     /// # Errors
     /// Its memory is not kept. It runs on, and can be shut down.
     #[boxed::future]
     pub async fn rest(&self, place: &Place, kind: &Kind, moves: bool) -> Result<bool, Trouble> {
         let record = self.0.records.get(place);
-        match record.filter(|record| record.runs && matches!(kind, Kind::Machine { .. })) {
+        match record.filter(|_| self.is_unsaved_vm(place)) {
             Some(record) if record.orders.kind == *kind => {
                 let guest = guest(&record.orders)?;
                 let bound = guest.patience;
                 // Whoever would let it run meanwhile waits until it is off.
                 let _turn = self.0.asking.acquire(place).await?;
-                let work = Box::pin(guest.rest(&self.0, moves));
+                let work = Box::pin(guest.save(&self.0, moves));
                 let rests = stall::limit(&self.0, &record.orders, work).await;
                 rests.ok_or(vm::memory::MemoryError::Stalled(bound))?
             }
-            other => Ok(other.is_none()),
+            _ => Ok(false),
         }
     }
 
-    /// Whether the resource is a VM that has run here and has not been saved.
+    /// Whether the resource is a VM with a state disk that has run here and has not been saved.
     #[must_use]
     pub fn is_unsaved_vm(&self, place: &Place) -> bool {
         let record = self.0.records.get(place);
-        record.is_some_and(|record| record.runs && guest(&record.orders).is_ok())
+        record.is_some_and(|record| {
+            (record.runs || record.transfer == Some(Transfer::Loaded))
+                && guest(&record.orders).is_ok_and(|vm| vm.machine.memory_on.is_some())
+        })
     }
 
     /// Sets the clock of a guest that stood still while it moved here, or was off. By how many milliseconds it was behind; `None` where no

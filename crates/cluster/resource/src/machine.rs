@@ -1,6 +1,7 @@
 //! Virtual machines: a QEMU for each, in a control group, as a user and with a directory of its own.
 
 pub(crate) mod devices;
+pub(crate) mod memory;
 mod platform;
 
 use std::fs::{self, DirBuilder};
@@ -13,19 +14,15 @@ use cluster::Place;
 use cluster::machine::Machine;
 use qmp::command::{QueryStatus, Quit, RunState, RunStatus};
 use tokio::time::timeout;
-use vm::capacity;
 use vm::firewall::Migration;
 use vm::guest::{ANNOUNCEMENT, shut_down};
 use vm::limits::{QEMU_MEMORY_MAX, QEMU_THREADS_MAX};
-use vm::memory::{Back, Whose};
 use vm::moves::{MoveError, Stand};
 use vm::setup::sockets;
 use vm::user::User;
-use vm::{Accelerator, Monitor, Served, Setup, growth, memory, moves};
+use vm::{Monitor, Setup, growth, moves};
 
 use crate::host::Shared;
-use crate::moves::stir;
-use crate::stall::stalled;
 use crate::tool;
 use crate::{Trouble, limits, passed, program, wall};
 
@@ -53,6 +50,7 @@ impl<'a> Guest<'a> {
     /// to one and has not.
     pub(crate) async fn start(self, host: &Shared) -> Result<(), Trouble> {
         self.launch(host, false, async { Ok(()) }).await?;
+        self.recover_transfer(host).await?;
         let mut monitor = self.monitor(host, sockets::MONITOR).await?;
         self.take_directory(host)?;
         moves::arrived(&mut monitor).await?;
@@ -72,101 +70,6 @@ impl<'a> Guest<'a> {
             self.enclose(host, Migration::None).await;
         }
         Ok(())
-    }
-
-    /// Lets a guest run that has not run here yet: from where it was, if its memory was kept.
-    async fn run(self, host: &Shared, monitor: &mut Monitor) -> Result<(), Trouble> {
-        let status = monitor.ask(&QueryStatus {}).await?.status;
-        if status == RunState::Prelaunch
-            && let Some((served, whose)) = self.memory(host)
-        {
-            let directory = self.directory(host);
-            let disk = (directory.as_path(), &served);
-            match memory::restore(monitor, disk, &whose, self.transfer_stalled(host)).await {
-                Ok(Some(Back::Paused)) => {
-                    return host.records.add(self.place, |record| record.paused = true);
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    // It may have a part of it.
-                    host.family(self.place).kill().await?;
-                    return Err(error.into());
-                }
-            }
-        }
-        Ok(monitor.go_on().await?)
-    }
-
-    /// Has its memory kept on the disk for that, if it has one, and ends QEMU. `moves`: it goes on at once elsewhere, and stays
-    /// paused if it is. Returns false if there is no running guest to save.
-    pub(crate) async fn rest(self, host: &Shared, moves: bool) -> Result<bool, Trouble> {
-        let Some((served, mut whose)) = self.memory(host) else {
-            return Ok(false);
-        };
-        let directory = self.directory(host);
-        let disk = (directory.as_path(), &served);
-        let first = host.family(self.place).first();
-        let Some(first) = first.filter(|first| first.is_alive()) else {
-            return Ok(false);
-        };
-        vm::freeze::thawed(&directory).await?;
-        let mut monitor = self.monitor(host, sockets::MONITOR).await?;
-        stir(host, self.place, &mut monitor).await?;
-        let paused = is_paused(host, self.place);
-        match monitor.ask(&QueryStatus {}).await?.status {
-            RunState::Running | RunState::Paused => {}
-            // So it is after a reset, and where it has gone on like this from its memory.
-            RunState::Prelaunch if paused => {}
-            RunState::Shutdown => return Err(Trouble::Off),
-            _ => return Ok(false),
-        }
-        match Stand::of(&mut monitor).await? {
-            Stand::Comes => return Err(MoveError::Comes.into()),
-            // Whether its move may be called off is not for this node alone to say.
-            Stand::Leaves => return Err(Trouble::Moves),
-            _ => {}
-        }
-        whose.paused = paused && moves;
-        host.ended.forget(self.place);
-        let saved = memory::save(&mut monitor, disk, &whose, self.transfer_stalled(host)).await?;
-        monitor.ask(&Quit {}).await?;
-        if timeout(limits::SWITCH_OFF_TIME, first.ended())
-            .await
-            .is_err()
-        {
-            host.family(self.place).kill().await?;
-        }
-        saved.confirm().await?;
-        // Without this, a later kill or a restarted service would report the memory as lost.
-        let _ = host.records.add(self.place, |record| record.runs = false);
-        Ok(true)
-    }
-
-    /// Completes shortly before the VM's timeout would, which leaves time to clean up.
-    async fn transfer_stalled(self, host: &Shared) -> Duration {
-        let time = self.patience.saturating_sub(limits::SWITCH_OFF_TIME);
-        stalled(host, self, time.max(vm::limits::ANSWER_TIME)).await
-    }
-
-    /// Where its memory is kept while it is off.
-    fn memory(self, host: &Shared) -> Option<(Served, Whose)> {
-        let served = Served {
-            socket: MEMORY.to_owned(),
-            export: self.export(self.machine.memory_on.as_ref()?),
-        };
-        let orders = host.records.get(self.place)?.orders;
-        let whose = Whose {
-            identity: self.machine.identity.clone(),
-            since: orders.since,
-            disks: orders.disks,
-            processor: match host.accelerator.get() {
-                Some(Accelerator::Kvm) => capacity::of_host(None).maker,
-                _ => String::new(),
-            },
-            secure_boot: self.machine.secure_boot,
-            paused: false,
-        };
-        Some((served, whose))
     }
 
     fn export(self, on: &str) -> String {
@@ -194,6 +97,7 @@ impl<'a> Guest<'a> {
             self.kill(host).await?;
             host.records.add(self.place, |record| {
                 (record.paused, record.idle) = (false, false);
+                record.transfer = None;
             })?;
             let qemu = tool::find("qemu-system-x86_64", "qemu-system-x86")?;
             let directory = self.directory(host);
@@ -309,6 +213,8 @@ impl<'a> Guest<'a> {
     pub(crate) async fn look(self, host: &Shared, thorough: bool) -> Result<(), Trouble> {
         program::alive(host, self.place)?;
         self.check_tpm(host)?;
+        self.recover_transfer(host).await?;
+        self.cancel_save(host).await?;
         if thorough {
             self.enclose_again(host).await;
             self.plug_again(host).await;
@@ -328,9 +234,7 @@ impl<'a> Guest<'a> {
                 if !host.disks.confirm.is_whole(self.place).await {
                     return Ok(());
                 }
-                if !paused {
-                    self.run(host, &mut monitor).await?;
-                }
+                self.run(host, &mut monitor).await?;
                 return host.records.add(self.place, |record| record.runs = true);
             }
             RunState::Running if !began => {

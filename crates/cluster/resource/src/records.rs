@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::family::Process;
+use crate::machine::memory::Transfer;
 use crate::{HostError, Orders, Trouble, limits};
 
 /// One resource, from before its start until nothing of it is left.
@@ -34,6 +35,9 @@ pub(crate) struct Record {
     /// The QEMU to which the node's network was closed, or of which people were told that it cannot be.
     #[serde(default)]
     pub(crate) enclosed: Option<Process>,
+    /// The unfinished save or load of a VM's memory.
+    #[serde(default)]
+    pub(crate) transfer: Option<Transfer>,
 }
 
 /// All of a host: in memory, and in a file each.
@@ -126,6 +130,7 @@ impl Records {
             paused: before.as_ref().is_some_and(|record| record.paused),
             idle: before.as_ref().is_some_and(|record| record.idle),
             enclosed: before.as_ref().and_then(|record| record.enclosed),
+            transfer: before.as_ref().and_then(|record| record.transfer.clone()),
             device: before.and_then(|record| record.device),
         })
     }

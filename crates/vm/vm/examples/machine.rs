@@ -267,13 +267,19 @@ async fn devices(
         Request::Save { disk, since } => {
             let (served, whose) = kept(disk, since);
             // Its guest stands still for good, and QEMU is ended next.
-            let saved = memory::save(monitor, (directory, &served), &whose, one_minute()).await?;
-            saved.confirm().await?;
+            memory::save(monitor, (directory, &served), &whose, one_minute()).await?;
+            memory::confirm((directory, &served), &whose).await?;
         }
         Request::Restore { disk, since } => {
             let (served, whose) = kept(disk, since);
-            let restored = memory::restore(monitor, (directory, &served), &whose, one_minute());
-            return Ok(json!(restored.await?.is_some()));
+            let disk = (directory, &served);
+            let is_loaded = memory::load(monitor, disk, &whose, one_minute())
+                .await?
+                .is_some();
+            if is_loaded {
+                memory::invalidate(disk, one_minute()).await?;
+            }
+            return Ok(json!(is_loaded));
         }
         request => return moved(monitor, request).await,
     }

@@ -154,3 +154,6 @@ pub const POWER_BUTTON_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A node names the features that it lacks for a CPU model if there are at most so many.
 pub const NAMED_FEATURES_MAX: usize = 6;
+
+/// Pause before a failed write of the state disk's header is repeated.
+pub const STATE_DISK_RETRY: Duration = Duration::from_secs(1);

@@ -19,7 +19,7 @@ use qmp::job::{AddNode, CreateImage, Dismiss, LoadMemory, QueryJobs, RemoveNode,
 use qmp::migration::{Ability, Choice, Choose};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::disk::{BLOCK, Disk};
 use crate::limits;
@@ -33,6 +33,10 @@ const NODES: [&str; 3] = [SERVER, SPACE, MEMORY];
 const SERVER: &str = "memory-server";
 const SPACE: &str = "memory-space";
 const MEMORY: &str = "memory";
+
+const CREATE_JOB: &str = "make";
+const SAVE_JOB: &str = "save";
+const LOAD_JOB: &str = "load";
 
 /// Whose memory it is.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -56,33 +60,64 @@ pub struct Whose {
     pub paused: bool,
 }
 
-/// How a guest is that has its memory back.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Back {
-    /// It is to run.
-    Running,
-    /// Somebody had paused it.
-    Paused,
+/// Marks saved memory as valid. QEMU must have ended, and the guest must not have run since the [`save`].
+///
+/// # Errors
+/// The state disk cannot be written, so the VM boots at its next start.
+#[boxed::future]
+pub async fn confirm(disk: (&Path, &Served), whose: &Whose) -> Result<(), MemoryError> {
+    let mut header = serde_json::to_vec(whose).map_err(io::Error::other)?;
+    header.resize(BLOCK, 0);
+    write(&mut connect(disk.0, disk.1).await?, &header).await
 }
 
-/// A memory that is on its disk, and counts for nothing yet.
-#[derive(Debug)]
-pub struct Saved {
-    disk: Disk,
-    whose: Whose,
+/// Marks saved memory as used. This must succeed after a [`load`], before the guest runs.
+///
+/// # Errors
+/// The state disk cannot be written before `stalled` completes.
+pub async fn invalidate(
+    disk: (&Path, &Served),
+    stalled: impl Future<Output = Duration> + Send,
+) -> Result<(), MemoryError> {
+    let attempt = || async move { write(&mut connect(disk.0, disk.1).await?, &[0; BLOCK]).await };
+    // A failed write may still take effect, and then QEMU has the only copy.
+    let work = async {
+        while attempt().await.is_err() {
+            sleep(limits::STATE_DISK_RETRY).await;
+        }
+        Ok(())
+    };
+    unless_stalled(work, stalled).await
 }
 
-impl Saved {
-    /// Says that it counts. QEMU has ended: its guest can run on from here only.
-    ///
-    /// # Errors
-    /// The disk does not take it: the machine will start anew.
-    #[boxed::future]
-    pub async fn confirm(mut self) -> Result<(), MemoryError> {
-        let mut note = serde_json::to_vec(&self.whose).map_err(io::Error::other)?;
-        note.resize(BLOCK, 0);
-        write(&mut self.disk, &note).await
-    }
+/// Waits for the end of a transfer that nobody follows any more, and removes its jobs and block nodes.
+///
+/// # Errors
+/// QEMU has ended, or `stalled` completes first.
+pub async fn recover(
+    socket: &Path,
+    stalled: impl Future<Output = Duration> + Send,
+) -> Result<(), MemoryError> {
+    let work = async {
+        let mut monitor = loop {
+            // QEMU does not answer during a transfer.
+            match Monitor::connect(socket).await {
+                Err(MonitorError::Silent { .. }) => {}
+                connected => break connected?,
+            }
+        };
+        for job in monitor.ask_within(&QueryJobs {}, Duration::MAX).await? {
+            if [CREATE_JOB, SAVE_JOB, LOAD_JOB].contains(&job.id.as_str()) {
+                finish(&mut monitor, &job.id).await?;
+            }
+        }
+        match remove(&mut monitor).await {
+            // Not all nodes had been added.
+            Err(MonitorError::Refused { .. }) => Ok(()),
+            removed => Ok(removed?),
+        }
+    };
+    unless_stalled(work, stalled).await
 }
 
 async fn write(disk: &mut Disk, block: &[u8]) -> Result<(), MemoryError> {
@@ -122,7 +157,7 @@ pub enum MemoryError {
 }
 
 /// Writes a machine's memory to its disk. The guest stands still when this returns, for good: QEMU is to be ended, and then
-/// the memory [to be confirmed](Saved::confirm). The transfer has no time limit; it fails when `stalled` completes.
+/// the memory [to be confirmed](confirm). The transfer has no time limit; it fails when `stalled` completes.
 ///
 /// # Errors
 /// See [`MemoryError`]. The guest runs on then, as far as QEMU answers.
@@ -131,7 +166,7 @@ pub async fn save(
     disk: (&Path, &Served),
     whose: &Whose,
     stalled: impl Future<Output = Duration> + Send,
-) -> Result<Saved, MemoryError> {
+) -> Result<(), MemoryError> {
     let (directory, served) = disk;
     let mut own = connect(directory, served).await?;
     match read(&mut own).await? {
@@ -151,13 +186,13 @@ pub async fn save(
         monitor.ask(&Choose { capabilities }).await?;
         add(monitor, served, &[SERVER, SPACE]).await?;
         let make = CreateImage {
-            job_id: "make",
+            job_id: CREATE_JOB,
             options: json!({"driver": "qcow2", "file": SPACE, "size": 0}),
         };
         run(monitor, &make, make.job_id).await?;
         add(monitor, served, &[MEMORY]).await?;
         let save = SaveMemory {
-            job_id: "save",
+            job_id: SAVE_JOB,
             tag: MEMORY,
             vmstate: MEMORY,
             devices: vec![MEMORY],
@@ -171,28 +206,28 @@ pub async fn save(
         let _ = monitor.go_on().await;
         return Err(error);
     }
-    let whose = whose.clone();
-    Ok(Saved { disk: own, whose })
+    Ok(())
 }
 
-/// Gives a machine that was started, and whose guest has not run yet, the memory that was kept for it, if there is some.
+/// Loads the saved memory, if there is any, into a VM that has not run yet. Returns its header. Call [`invalidate`] next.
 ///
 /// # Errors
 /// See [`MemoryError`]. The memory is still there, and QEMU is to be ended: it may have a part of it.
-pub async fn restore(
+pub async fn load(
     monitor: &mut Monitor,
     disk: (&Path, &Served),
     whose: &Whose,
     stalled: impl Future<Output = Duration> + Send,
-) -> Result<Option<Back>, MemoryError> {
+) -> Result<Option<Whose>, MemoryError> {
     let (directory, served) = disk;
     let mut own = connect(directory, served).await?;
-    let mut found = read(&mut own).await?;
-    let was_paused = found
-        .as_mut()
-        .map(|found| std::mem::take(&mut found.paused));
-    match found {
-        Some(found) if found == *whose => {}
+    let found = read(&mut own).await?;
+    match &found {
+        Some(found)
+            if Whose {
+                paused: false,
+                ..found.clone()
+            } == *whose => {}
         Some(found) if (&found.identity, found.since) == (&whose.identity, whose.since) => {
             let why = match found.secure_boot == whose.secure_boot {
                 true => "its disks or CPU have changed",
@@ -204,7 +239,7 @@ pub async fn restore(
     }
     add(monitor, served, &NODES).await?;
     let load = LoadMemory {
-        job_id: "load",
+        job_id: LOAD_JOB,
         tag: MEMORY,
         vmstate: MEMORY,
         devices: vec![MEMORY],
@@ -215,11 +250,7 @@ pub async fn restore(
         error => error,
     })?;
     remove(monitor).await?;
-    write(&mut own, &[0; BLOCK]).await?;
-    Ok(Some(match was_paused {
-        Some(true) => Back::Paused,
-        _ => Back::Running,
-    }))
+    Ok(found)
 }
 
 async fn unless_stalled(
@@ -281,15 +312,20 @@ async fn run<C: Command>(
     name: &str,
 ) -> Result<(), MemoryError> {
     monitor.ask_within(command, Duration::MAX).await?;
+    match finish(monitor, name).await? {
+        Some(why) => Err(MemoryError::Failed { what: C::NAME, why }),
+        None => Ok(()),
+    }
+}
+
+/// Waits for a job and dismisses it. Returns its error.
+async fn finish(monitor: &mut Monitor, name: &str) -> Result<Option<String>, MonitorError> {
     loop {
         let jobs = monitor.ask_within(&QueryJobs {}, Duration::MAX).await?;
         if let Some(job) = jobs.iter().find(|job| job.id == name && job.is_over()) {
             let id = name.to_owned();
             monitor.ask(&Dismiss { id }).await?;
-            return match job.error.clone() {
-                Some(why) => Err(MemoryError::Failed { what: C::NAME, why }),
-                None => Ok(()),
-            };
+            return Ok(job.error.clone());
         }
         monitor
             .event(Instant::now() + limits::PROGRESS_PAUSE)

@@ -541,6 +541,12 @@ impl Unit {
         match &self.phase {
             Phase::Waiting if self.stays_down() => Reached::Stopped,
             Phase::Waiting | Phase::Starting | Phase::Held | Phase::Back => Reached::Starting,
+            // It may still be loading its memory.
+            Phase::Running
+                if self.unverified && matches!(self.kind, Some(Kind::Machine { .. })) =>
+            {
+                Reached::Starting
+            }
             Phase::Running => Reached::Running,
             Phase::Ending {
                 failed: Some((tries, why)),

@@ -358,8 +358,12 @@ impl State {
     /// As if somebody had stopped it, who is its guest.
     fn off(&mut self, at: Millis, name: &str, epoch: Epoch) -> Result<(), Refusal> {
         let order = self.placed(name, epoch)?.order;
+        let accepts_late = self.settings.feature_level >= crate::SITES;
         let standing = self.standing(name)?;
-        if order == Order::Run && standing.role.wish == Wish::Online {
+        // The guest shut down just before a stop, so there is no memory to save.
+        let is_late =
+            accepts_late && standing.role.wish == Wish::Offline && standing.keeps_memory();
+        if is_late || order == Order::Run && standing.role.wish == Wish::Online {
             standing.role.wish = Wish::Offline;
             standing.ending = Ending::ShutDown;
             self.note(at, Code::MachineOff, name, "");

@@ -119,7 +119,8 @@ pub(in super::super) async fn check(
         return Ok(());
     }
     let problem = problem!(Refused, "{done}, but saving did not succeed").detail(losses.join("\n"));
-    let next = "check the size and content of the VM's state disk";
+    let next =
+        "fix the cause above; a VM without saved memory boots from its disks at its next start";
     Err(Failure::failed(problem.next(next)))
 }
 
