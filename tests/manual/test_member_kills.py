@@ -1,6 +1,7 @@
 """A task that changes a site's members shows its true outcome after its service is killed."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -42,7 +43,7 @@ def test_a_killed_site_add(site):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "condition",
-    ['sanctum cluster events | grep -qi "evicted"', 'grep -qsE "change.:..membership|is_finished.:true|state.:.done" $0'],
+    ["test -e evicted", 'grep -qsE "change.:..membership|is_finished.:true|state.:.done" $0'],
     ids=["after the eviction", "in the last step"],
 )
 def test_a_node_is_killed_while_it_evicts_itself(site, condition):
@@ -50,8 +51,12 @@ def test_a_node_is_killed_while_it_evicts_itself(site, condition):
     first.check("sanctum site create office --pool-path /srv/pool")
     first.check("sanctum site add " + second.check("sanctum site prepare"))
     wait.until("node2 is up", lambda: [node["state"] for node in query(second, "cluster status")["nodes"]] == ["up", "up"], 60, 1)
-    task = kill_during(second, "cluster node evict node2 --yes", condition)
-    assert [node["name"] for node in query(first, "cluster status")["nodes"]] == ["node1"]
+    with ThreadPoolExecutor(1) as pool:
+        killed = pool.submit(kill_during, second, "cluster node evict node2 --yes", condition)
+        # The evicted node's own database may never show the eviction.
+        wait.until("node2 is evicted", lambda: [node["name"] for node in query(first, "cluster status")["nodes"]] == ["node1"], 60, 0.2)
+        second.write("evicted", "")
+        task = killed.result()
     has_database = bool(second.check(f"ls {DATA}/cluster || true"))
     assert task["state"] == ("failed" if has_database else "done"), task
     if has_database:

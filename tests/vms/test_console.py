@@ -111,7 +111,7 @@ def test_long_a_pool_from_creation_to_deletion(context: Context) -> None:
         san.press("Create pool")
         submit(san, "Create pool", {"Name": "fast", "Directory": "/srv/fast", "Quota": "16M"})
         sanctum(place.san, "pool", "set", "fast", "--repository=nas")
-        san.open("/pools")
+        san.page.reload()
         san.act("fast", "Edit")
         san.press("Allow restoring the VM backups of other clusters")
         submit(san, "Save")
