@@ -1,6 +1,7 @@
 """A VM with a state disk keeps its memory through slow links and service restarts, and a loss is reported."""
 
 import contextlib
+import subprocess
 import time
 
 import pytest
@@ -14,6 +15,7 @@ from cluster.test_machines import _line
 from harness import wait
 from harness.model import MIB
 from harness.runner import Context, case
+from vms.site import refused
 from vms.test_slow_work import filling_guest
 
 #: MiB of memory that the guest fills.
@@ -22,7 +24,7 @@ STATE_DISK = 'kind.machine.memory-on = "memory"\n[resources.memory]\nkind = { ty
 
 
 @contextlib.contextmanager
-def large_vm(context):
+def large_vm(context, timeout=30):
     """A VM that takes over 30 s to save. Its boot sector is erased, so it has its memory only if it has not booted again."""
     with site(context, bridge=BRIDGE) as place:
         place.start_san()
@@ -32,7 +34,7 @@ def large_vm(context):
         add_disk(place, "memory", size=128 * MIB)
         with image_of(place, "guest").open("r+b", buffering=0) as disk:
             disk.write(filling_guest(FILLED))
-            add_machine(place, "guest", definition("guest").replace("patience = 12", "patience = 30") + STATE_DISK)
+            add_machine(place, "guest", definition("guest").replace("patience = 12", f"patience = {timeout}") + STATE_DISK)
             wait.until("the guest fills its memory", lambda: has_memory(owner(place, "guest")), 120, 0.5)
             disk.seek(0)
             disk.write(bytes(512))
@@ -190,3 +192,32 @@ def test_a_restart_after_a_failed_save_does_not_hide_the_failure(context):
         node.serve()
         wait_until_off(node)
         assert "contains other data" in ask(node, "vm", "show", "guest")["save_error"]
+
+
+@pytest.mark.timeout(600)
+def test_a_save_waits_for_the_san_and_only_a_power_off_discards_it(context):
+    with large_vm(context, timeout=120) as place:
+        node = owner(place, "guest")
+        place.mend()
+        place.san.kill_service()
+        stopping = node.start([str(node.programs / "sanctum"), "vm", "stop", "guest"])
+        wait_for_stage(node, "saving")
+        # Longer than a single request may take.
+        with pytest.raises(subprocess.TimeoutExpired):
+            stopping.popen.wait(25)
+        place.san.serve()
+        assert stopping.popen.wait(180) == 0, stopping.output()
+        assert "is saved" in refused(node, "vm", "stop", "guest", "--shutdown")
+        assert "resumes" in sanctum(node, "vm", "show", "guest")
+        sanctum(node, "vm", "stop", "guest", "--force")
+        assert "resumes" not in sanctum(node, "vm", "show", "guest")
+        sanctum(node, "vm", "start", "guest")
+        node = owner(place, "guest")
+        assert not has_memory(node)
+
+        place.slow(node, STORAGE, "300kbit")
+        stopping = node.start([str(node.programs / "sanctum"), "vm", "stop", "guest"])
+        wait_for_stage(node, "saving")
+        sanctum(node, "vm", "stop", "guest", "--force", "--wait=0")
+        place.mend()
+        assert stopping.popen.wait(180) != 0 and "powered the VM off" in stopping.output(), stopping.output()

@@ -240,7 +240,7 @@ function Stand({ machine }: { machine: Machine }) {
       />
       {machine.save_error && (
         <Alert isInline className="below" variant="warning" title="The VM's memory was not saved at its last stop">
-          Cause: {machine.save_error}. Check the size and content of the state disk.
+          Cause: {machine.save_error}.
         </Alert>
       )}
       {guest?.progress && (

@@ -61,6 +61,7 @@ pub struct Whose {
 }
 
 /// Marks saved memory as valid. QEMU must have ended, and the guest must not have run since the [`save`].
+/// Waits while the SAN is away, so the caller must set a time limit.
 ///
 /// # Errors
 /// The state disk cannot be written, so the VM boots at its next start.
@@ -68,7 +69,7 @@ pub struct Whose {
 pub async fn confirm(disk: (&Path, &Served), whose: &Whose) -> Result<(), MemoryError> {
     let mut header = serde_json::to_vec(whose).map_err(io::Error::other)?;
     header.resize(BLOCK, 0);
-    write(&mut connect(disk.0, disk.1).await?, &header).await
+    Ok(connect(disk.0, disk.1).await?.write(0, &header).await?)
 }
 
 /// Marks saved memory as used. This must succeed after a [`load`], before the guest runs.
@@ -79,7 +80,7 @@ pub async fn invalidate(
     disk: (&Path, &Served),
     stalled: impl Future<Output = Duration> + Send,
 ) -> Result<(), MemoryError> {
-    let attempt = || async move { write(&mut connect(disk.0, disk.1).await?, &[0; BLOCK]).await };
+    let attempt = || async move { connect(disk.0, disk.1).await?.write(0, &[0; BLOCK]).await };
     // A failed write may still take effect, and then QEMU has the only copy.
     let work = async {
         while attempt().await.is_err() {
@@ -118,11 +119,6 @@ pub async fn recover(
         }
     };
     unless_stalled(work, stalled).await
-}
-
-async fn write(disk: &mut Disk, block: &[u8]) -> Result<(), MemoryError> {
-    let written = timeout(limits::ANSWER_TIME, disk.write(0, block)).await;
-    Ok(written.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??)
 }
 
 /// Why a machine's memory is not kept, or not found again.
@@ -168,12 +164,16 @@ pub async fn save(
     stalled: impl Future<Output = Duration> + Send,
 ) -> Result<(), MemoryError> {
     let (directory, served) = disk;
-    let mut own = connect(directory, served).await?;
-    match read(&mut own).await? {
-        Some(other) if other.identity != whose.identity => return Err(MemoryError::Occupied),
-        Some(_) => write(&mut own, &[0; BLOCK]).await?,
-        None => {}
-    }
+    let mut stalled = std::pin::pin!(stalled);
+    let cleared = async {
+        let mut own = connect(directory, served).await?;
+        match read(&mut own).await? {
+            Some(other) if other.identity != whose.identity => Err(MemoryError::Occupied),
+            Some(_) => Ok(own.write(0, &[0; BLOCK]).await?),
+            None => Ok(()),
+        }
+    };
+    unless_stalled(cleared, &mut stalled).await?;
     monitor.ask(&Stop {}).await?;
     let saved = async {
         // A move may have left them on.
@@ -221,7 +221,8 @@ pub async fn load(
 ) -> Result<Option<Whose>, MemoryError> {
     let (directory, served) = disk;
     let mut own = connect(directory, served).await?;
-    let found = read(&mut own).await?;
+    let mut stalled = std::pin::pin!(stalled);
+    let found = unless_stalled(read(&mut own), &mut stalled).await?;
     match &found {
         Some(found)
             if Whose {
@@ -253,10 +254,10 @@ pub async fn load(
     Ok(found)
 }
 
-async fn unless_stalled(
-    work: impl Future<Output = Result<(), MemoryError>>,
+async fn unless_stalled<T>(
+    work: impl Future<Output = Result<T, MemoryError>>,
     stalled: impl Future<Output = Duration>,
-) -> Result<(), MemoryError> {
+) -> Result<T, MemoryError> {
     tokio::select! {
         result = work => result,
         time = stalled => Err(MemoryError::Stalled(time)),
@@ -271,8 +272,7 @@ async fn connect(directory: &Path, served: &Served) -> io::Result<Disk> {
 
 /// What our block says.
 async fn read(disk: &mut Disk) -> Result<Option<Whose>, MemoryError> {
-    let block = timeout(limits::ANSWER_TIME, disk.read(BLOCK)).await;
-    let block = block.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let block = disk.read(BLOCK).await?;
     let text = block.split(|byte| *byte == 0).next().unwrap_or_default();
     match serde_json::from_slice(text) {
         Ok(whose) => Ok(Some(whose)),

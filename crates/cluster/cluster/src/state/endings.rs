@@ -21,6 +21,23 @@ impl Standing {
         stays_so && self.ending == Ending::Save && self.role.memory_disk().is_some()
     }
 
+    /// Whether its VM's memory is being written to the state disk.
+    #[must_use]
+    pub fn is_saving(&self) -> bool {
+        self.keeps_memory()
+            && self.ran.is_some()
+            && self.at.as_ref().is_some_and(|at| at.order == Order::Stop)
+    }
+
+    /// Makes its VM boot at the next start, whatever the state disk holds. `change` is the number of this change.
+    pub(super) fn discard_memory(&mut self, change: u64) {
+        self.kept = None;
+        if self.at.is_none() {
+            self.renew(change);
+        }
+        self.memory_since = self.role.memory_disk().map_or(0, |_| change);
+    }
+
     /// What it is when it goes on, or starts, after its machine has ended.
     pub(crate) fn afterwards(&self) -> Cow<'_, Role> {
         match self.keeps_memory() {
@@ -61,6 +78,19 @@ impl State {
     ) -> Result<(), Refusal> {
         let standing = self.roles.get(name).ok_or_else(|| unknown("role", name))?;
         let mut ends = standing.clone();
+        let discards = ending == Ending::SwitchOff
+            && self.settings.feature_level >= crate::SITES
+            && standing.role.memory_disk().is_some();
+        let aborts_save = discards && standing.is_saving();
+        if discards {
+            ends.discard_memory(self.changes + 1);
+            if ends.at.is_none() && next == Next::Off {
+                ends.role.wish = Wish::Offline;
+                self.roles.insert(name.to_owned(), ends);
+                self.changes += 1;
+                return Ok(());
+            }
+        }
         let placement = ends.at.as_mut().filter(|at| at.epoch == epoch);
         let placement = placement.ok_or_else(|| Refusal::Stale {
             name: name.to_owned(),
@@ -98,6 +128,15 @@ impl State {
         // Until here it has a place on the node to which it was about to move.
         ends.moving = None;
         let keeps = ends.keeps_memory();
+        self.changes += u64::from(discards);
+        if aborts_save {
+            self.note(
+                at,
+                Code::MemoryNotKept,
+                name,
+                "an administrator powered the VM off",
+            );
+        }
         self.roles.insert(name.to_owned(), ends);
         match next {
             Next::Off => self.note(at, Code::Changed, name, "stop requested"),

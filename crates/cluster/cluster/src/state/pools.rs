@@ -255,10 +255,7 @@ impl State {
         }
         let change = self.changes + 1;
         for role in &roles {
-            let standing = self.standing(role)?;
-            standing.kept = None;
-            standing.renew(change);
-            standing.memory_since = standing.role.memory_disk().map_or(0, |_| change);
+            self.standing(role)?.discard_memory(change);
         }
         let marked = self
             .disks

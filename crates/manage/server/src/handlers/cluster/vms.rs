@@ -49,6 +49,10 @@ fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView
     };
     let follows = at.and(standing.follows_from).filter(is_up);
     let (word, why) = cluster_view::stands(state, name, standing);
+    let why = why.or_else(|| {
+        (at.is_none() && standing.kept.is_some())
+            .then(|| "saved; resumes at its next start".to_owned())
+    });
     let next = standing.next.as_ref().map(|_| standing.wanted());
     Some(MachineView {
         role: name.to_owned(),
@@ -199,6 +203,17 @@ fn ends(
         Then::Again => Next::Again,
         Then::Elsewhere => Next::Elsewhere { to },
     };
+    let discards = ending == Ending::SwitchOff && state.settings.feature_level >= cluster::SITES;
+    let stays_saved = standing.kept.is_some() || ending == Ending::ShutDown && standing.is_saving();
+    if ending != Ending::Save && !discards && stays_saved {
+        let problem = problem!(
+            Refused,
+            "VM {name} is saved or being saved, and would resume at its next start"
+        );
+        return Err(problem.next(format!(
+            "run `sanctum vm start {name}`, then repeat the command"
+        )));
+    }
     let name = name.to_owned();
     match &standing.at {
         Some(at) => Ok(Command::End {
@@ -207,6 +222,14 @@ fn ends(
             ending,
             next,
         }),
+        None if next == Next::Off && discards && standing.role.memory_disk().is_some() => {
+            Ok(Command::End {
+                name,
+                epoch: cluster::model::Epoch::default(),
+                ending,
+                next,
+            })
+        }
         // It may be about to start.
         None if next == Next::Off => Ok(Command::WishRole {
             name,

@@ -137,7 +137,7 @@ async fn create(context: &Context, new: &NewVm) -> Result<ClusterView, Failure> 
 
 fn explain_unknown_disk(mut failure: Failure) -> Failure {
     if failure.problem.code == Code::NotFound && failure.problem.what.starts_with("disk ") {
-        "give a size such as 1.5G, or a name from `sanctum cluster disk list`. For a file, use `--iso` or `sanctum vm import`".clone_into(&mut failure.problem.next_step);
+        "give a name from `sanctum cluster disk list`; `--disk` also takes a size such as 1.5G. For a file, use `--iso` or `sanctum vm import`".clone_into(&mut failure.problem.next_step);
     }
     failure
 }
