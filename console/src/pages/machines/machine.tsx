@@ -235,6 +235,7 @@ function Stand({ machine }: { machine: Machine }) {
           ["Hypervisor", guest && `QEMU ${guest.qemu}, ${guest.accelerated ? "KVM" : "software emulation (no KVM)"}`],
           ["Migrating to", !guest?.progress && machine.moves_to],
           ["Post-copy", machine.follows_from && `Receiving the remaining memory from ${machine.follows_from}`],
+          ["Saved", machine.saved ? "Resumes at its next start" : undefined],
           ["Migration queued", waits && `${waits.to ? `To ${waits.to}: ` : ""}${waits.why}`],
         ]}
       />

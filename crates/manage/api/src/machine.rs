@@ -77,6 +77,9 @@ pub struct MachineView {
     /// Why the VM's memory was not saved at its last stop. Returned only for a single VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub save_error: Option<String>,
+    /// True if the VM is saved and resumes at its next start, otherwise absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved: Option<bool>,
 }
 
 /// A possible destination of a VM.

@@ -64,7 +64,7 @@ impl Standing {
     }
 
     /// Whether the guest of its machine runs, as far as is known: on its way to another node it does, too.
-    fn has_guest(&self) -> bool {
+    pub(super) fn has_guest(&self) -> bool {
         let Some(at) = &self.at else { return false };
         let is_running = |(name, resource): (&String, &Resource)| {
             let is_machine = matches!(resource.kind, Kind::Machine { .. });

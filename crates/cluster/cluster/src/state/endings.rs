@@ -29,6 +29,12 @@ impl Standing {
             && self.at.as_ref().is_some_and(|at| at.order == Order::Stop)
     }
 
+    /// Whether its VM is saved and has not resumed yet.
+    #[must_use]
+    pub fn is_saved(&self) -> bool {
+        self.kept.is_some() && !self.has_guest()
+    }
+
     /// Makes its VM boot at the next start, whatever the state disk holds. `change` is the number of this change.
     pub(super) fn discard_memory(&mut self, change: u64) {
         self.kept = None;
@@ -78,17 +84,18 @@ impl State {
     ) -> Result<(), Refusal> {
         let standing = self.roles.get(name).ok_or_else(|| unknown("role", name))?;
         let mut ends = standing.clone();
-        let discards = ending == Ending::SwitchOff
+        let discards = ending != Ending::Save
             && self.settings.feature_level >= crate::SITES
             && standing.role.memory_disk().is_some();
-        let aborts_save = discards && standing.is_saving();
+        if discards && ending == Ending::ShutDown && standing.is_saving() {
+            return Err(senseless(name, "the VM is being saved"));
+        }
         if discards {
             ends.discard_memory(self.changes + 1);
             if ends.at.is_none() && next == Next::Off {
-                ends.role.wish = Wish::Offline;
                 self.roles.insert(name.to_owned(), ends);
                 self.changes += 1;
-                return Ok(());
+                return self.wish_role(at, name, Wish::Offline);
             }
         }
         let placement = ends.at.as_mut().filter(|at| at.epoch == epoch);
@@ -129,14 +136,6 @@ impl State {
         ends.moving = None;
         let keeps = ends.keeps_memory();
         self.changes += u64::from(discards);
-        if aborts_save {
-            self.note(
-                at,
-                Code::MemoryNotKept,
-                name,
-                "an administrator powered the VM off",
-            );
-        }
         self.roles.insert(name.to_owned(), ends);
         match next {
             Next::Off => self.note(at, Code::Changed, name, "stop requested"),

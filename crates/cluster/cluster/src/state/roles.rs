@@ -148,7 +148,7 @@ impl State {
         Ok(())
     }
 
-    fn wish_role(&mut self, at: Millis, name: &str, wish: Wish) -> Result<(), Refusal> {
+    pub(super) fn wish_role(&mut self, at: Millis, name: &str, wish: Wish) -> Result<(), Refusal> {
         let in_maintenance = self.in_maintenance(name);
         let standing = self.standing(name)?;
         standing.role.wish = wish;

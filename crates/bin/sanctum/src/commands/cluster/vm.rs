@@ -348,6 +348,10 @@ fn told(view: &MachineView, role: &RoleText) -> String {
     fields.extend(waits.map(|waits| ("migration", format!("{}: {}", waiting(waits), waits.why))));
     fields.extend(places(view));
     fields.extend(
+        view.saved
+            .map(|_| ("saved", "resumes at its next start".to_owned())),
+    );
+    fields.extend(
         view.save_error
             .iter()
             .map(|why| ("last save", format!("failed: {why}"))),

@@ -49,10 +49,6 @@ fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView
     };
     let follows = at.and(standing.follows_from).filter(is_up);
     let (word, why) = cluster_view::stands(state, name, standing);
-    let why = why.or_else(|| {
-        (at.is_none() && standing.kept.is_some())
-            .then(|| "saved; resumes at its next start".to_owned())
-    });
     let next = standing.next.as_ref().map(|_| standing.wanted());
     Some(MachineView {
         role: name.to_owned(),
@@ -70,6 +66,7 @@ fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView
         guest: None,
         untold: None,
         save_error: None,
+        saved: standing.is_saved().then_some(true),
     })
 }
 
@@ -165,6 +162,17 @@ async fn end(app: App, name: String, by: By, request: EndMachine) -> Result<Clus
         })
     };
     let command = decide()?;
+    let is_saving = |state: &Database| state.roles.get(&name).is_some_and(Standing::is_saving);
+    if ending == Ending::SwitchOff
+        && matches!(next, Then::Off | Then::Again)
+        && look(&node, is_saving)
+    {
+        // The command that waits for the save must not succeed.
+        let code = cluster::events::Code::MemoryNotKept;
+        let note = cluster::events::Note::new(code, &name, "an administrator powered the VM off");
+        let what = format!("canceled the save of VM {name}");
+        act(&app, &by, Command::Note { note }, &name, &what).await?;
+    }
     let way = match ending {
         Ending::Save => "began to save",
         Ending::ShutDown => "shut down",
@@ -203,8 +211,9 @@ fn ends(
         Then::Again => Next::Again,
         Then::Elsewhere => Next::Elsewhere { to },
     };
-    let discards = ending == Ending::SwitchOff && state.settings.feature_level >= cluster::SITES;
-    let stays_saved = standing.kept.is_some() || ending == Ending::ShutDown && standing.is_saving();
+    let can_discard = ending != Ending::Save && state.settings.feature_level >= cluster::SITES;
+    let discards = can_discard && ending == Ending::SwitchOff;
+    let stays_saved = standing.is_saved() || ending == Ending::ShutDown && standing.is_saving();
     if ending != Ending::Save && !discards && stays_saved {
         let problem = problem!(
             Refused,
@@ -222,7 +231,7 @@ fn ends(
             ending,
             next,
         }),
-        None if next == Next::Off && discards && standing.role.memory_disk().is_some() => {
+        None if next == Next::Off && can_discard && standing.role.memory_disk().is_some() => {
             Ok(Command::End {
                 name,
                 epoch: cluster::model::Epoch::default(),
