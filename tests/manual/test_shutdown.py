@@ -14,7 +14,7 @@ SECONDS = int(os.environ.get("SANCTUM_SLOW_SECONDS", "20")) * 3 // 2
 
 
 @pytest.mark.timeout(600 + 2 * SECONDS)
-def test_long_a_shutdown_waits_for_a_slow_save(site):
+def test_a_shutdown_waits_for_a_slow_save(site):
     host = site.host("node1")
     size = SECONDS // 2 + 8
     host.check(f"sanctum site create office --pool-path /srv/pool && sanctum cluster disk create memory --size {2 * size + 64}M")
