@@ -162,6 +162,10 @@ class Site:
 
     def power_off(self, host: Machine) -> None:
         """Pulls the plug: the others hear nothing, not even that connections end."""
+        # Removing a cable removes its addresses, which the host must not report through another network.
+        for segment in self.segments.values():
+            for cable in segment.cables_of(host.label):
+                segment.switch.command("ip", "link", "set", "dev", cable.right.name, "nomaster")
         for network in self.networks(host):
             self.segments[network].unplug(host.label)
         host.power_off()
