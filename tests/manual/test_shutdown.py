@@ -1,4 +1,4 @@
-"""Under systemd, a host's shutdown waits for a VM that is saved slowly."""
+"""Under systemd, a host's shutdown keeps the memory of VMs."""
 
 import os
 import time
@@ -42,3 +42,38 @@ def test_a_shutdown_waits_for_a_slow_save(site):
     host.check("systemctl start sanctum-san sanctum-node")
     wait.until("the VM resumes", lambda: "identity" not in host.check(f"head -c 512 {image}"), 240, 1)
     assert "save_error" not in query(host, "vm show mail")
+
+
+def shut_down(host):
+    host.check("systemctl start --no-block shutdown.target")
+    states = "systemctl is-active sanctum-node sanctum-san || true"
+    wait.until("the services stop", lambda: host.check(states).split() == ["inactive"] * 2, 180, 1)
+
+
+@pytest.mark.timeout(900)
+def test_the_pool_host_saves_the_vms_of_all_nodes(site):
+    first, second = site.host("node1"), site.host("node2")
+    first.check("sanctum site create office --pool-path /srv/pool")
+    first.check("sanctum site add " + second.check("sanctum site prepare"))
+    names = ("mail", "web")
+    for name in names:
+        first.check(f"sanctum cluster disk create {name}-memory --size 96M")
+        first.check(f"sanctum vm create {name} --disk 1M --memory 32M --state-disk {name}-memory")
+    assert {query(first, f"vm show {name}")["node"] for name in names} == {"node1", "node2"}
+
+    def count_saved():
+        return first.check("head -qc 512 /srv/pool/*.img").count("identity")
+
+    shut_down(first)
+    assert count_saved() == 2
+    for name in names:
+        assert "waiting for node1" in second.check(f"sanctum vm show {name}")
+    # A stop that is requested in the meantime still holds after the boot.
+    second.check("sanctum vm stop web")
+    shut_down(second)
+
+    for host in (second, first):
+        host.check("systemctl start sanctum-san sanctum-node")
+    wait.until("mail resumes", lambda: count_saved() == 1 and query(first, "vm show mail")["state"] == "online", 240, 1)
+    assert query(first, "vm show web")["state"] == "offline"
+    assert "save_error" not in query(first, "vm show mail")

@@ -52,6 +52,9 @@ pub fn plan(state: &State, seen: &Seen) -> Vec<Command> {
         stop_later: BTreeSet::new(),
     };
     draft.nodes();
+    if let Some(command) = draft.state.forget_san_shutdowns() {
+        draft.decide(command);
+    }
     draft.stop_later = draft.state.stop_later();
     draft.taken = Taken::of(&draft.state);
     draft.traffic = Traffic::of(&draft.state);
@@ -193,7 +196,17 @@ impl Draft<'_> {
                 return;
             }
         }
-        if self.state.is_stopped(name) || self.state.in_maintenance(name) {
+        let standing = &self.state.roles[name];
+        let stops = standing.role.wish == Wish::Offline || self.state.must_stop(name);
+        // A VM can be saved only when all its memory has arrived.
+        if stops
+            && standing.keeps_memory()
+            && self.state.is_in_post_copy(standing)
+            && failure(standing).is_none()
+        {
+            return;
+        }
+        if self.state.must_stop(name) || self.state.in_maintenance(name) {
             self.keep_or_stop(name, here, epoch);
             return;
         }
@@ -212,10 +225,10 @@ impl Draft<'_> {
         }
     }
 
-    /// Plans for a role that must not move: it is in maintenance mode, or the cluster is stopping.
+    /// Plans for a role that must not move: it is in maintenance mode, or it must stop.
     fn keep_or_stop(&mut self, name: &str, here: NodeId, epoch: Epoch) {
         let standing = &self.state.roles[name];
-        let is_stopped = self.state.is_stopped(name);
+        let is_stopped = self.state.must_stop(name);
         let blocks_drain = self.is_drained(here) && standing.moving.is_none();
         let name = name.to_owned();
         if standing.role.wish == Wish::Offline || is_stopped && !self.stop_later.contains(&name) {
@@ -348,7 +361,7 @@ impl Draft<'_> {
     fn place(&mut self, name: &str) {
         let standing = &self.state.roles[name];
         if !standing.wants_owner()
-            || self.state.is_stopped(name)
+            || self.state.must_stop(name)
             || standing
                 .role
                 .after

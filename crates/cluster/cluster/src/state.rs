@@ -11,6 +11,7 @@ mod pools;
 mod records;
 mod restore;
 mod roles;
+mod shutdown;
 mod site;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cluster::command::Cause;
+use cluster::events::{Code, Note};
 use cluster::model::{Kind, Life, NodeId, NodeWish, Order, Reached};
 use cluster::{Command, State};
 use tokio::time::sleep;
@@ -13,7 +14,7 @@ use crate::limits;
 use crate::node::{Inner, Node};
 
 impl Node {
-    /// Moves this node's roles to other nodes, and stops in order those that cannot move.
+    /// Moves this node's roles to other nodes, and stops in order those that cannot move or that need this host's SAN.
     /// Returns within [`limits::SHUTDOWN_TIME_MAX`] after the last transfer of VM memory.
     #[boxed::future]
     pub async fn drain_for_shutdown(&self) {
@@ -71,14 +72,14 @@ fn wish(state: &State, node: NodeId) -> Option<NodeWish> {
     state.nodes.get(&node).map(|node| node.wish)
 }
 
-/// Whether VM memory is being migrated or saved for a drain or a cluster stop. Such a transfer ends by itself if it stalls.
+/// Whether VM memory is being migrated or saved for a drain, a cluster stop or a SAN's shutdown. Such a transfer ends by itself if it stalls.
 fn is_transferring(state: &State) -> bool {
-    let is_leaving = |node| {
-        state.nodes.get(&node).is_some_and(|it| {
-            it.life != Life::Down && (state.stopped || it.wish == NodeWish::Drained)
-        })
-    };
-    state.roles.values().any(|standing| {
+    state.roles.iter().any(|(role, standing)| {
+        let is_leaving = |node| {
+            state.nodes.get(&node).is_some_and(|it| {
+                it.life != Life::Down && (it.wish == NodeWish::Drained || state.must_stop(role))
+            })
+        };
         standing.at.as_ref().is_some_and(|at| {
             let is_saving = standing.keeps_memory()
                 && standing.role.resources.iter().any(|(name, resource)| {
@@ -99,9 +100,9 @@ fn is_transferring(state: &State) -> bool {
 /// It is also needed while another drained node has roles: when a whole site shuts down, they need its vote to stop.
 /// Roles that only run there count while `is_early`, for that node may be drained without shutting down.
 fn progress(state: &State, node: NodeId, is_early: bool) -> (bool, bool) {
-    // A cluster stop needs this node's vote. Its order holds only for the idle time, because a battery may be running out.
+    // Roles that must stop need this node's vote or SAN. Their order holds only for the idle time, because a battery may be running out.
     let (mut is_busy, mut is_needed) = (false, state.is_stopping());
-    for standing in state.roles.values() {
+    for (name, standing) in &state.roles {
         let Some(at) = &standing.at else { continue };
         let stops = at.order == Order::Stop;
         // Until a VM runs on its new node, it may have to come back.
@@ -109,7 +110,7 @@ fn progress(state: &State, node: NodeId, is_early: bool) -> (bool, bool) {
             at.from.is_some_and(|from| from.node == node) || standing.follows_from == Some(node);
         let may_move = standing.is_machine()
             && !stops
-            && !state.stopped
+            && !state.must_stop(name)
             && !standing.homeless
             && standing.stays < cluster::limits::STAYS_MAX;
         is_busy |= has_left || at.node == node && (standing.moving.is_some() || may_move);
@@ -128,9 +129,17 @@ fn holds_the_vote(inner: &Inner) -> bool {
 }
 
 fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
+    let drain = Command::WishNode {
+        node,
+        wish: NodeWish::Drained,
+    };
+    if let Some(announce) = state.announce_san_shutdown(node) {
+        let detail = "the host is shutting down; roles that need its SAN stop until it is back";
+        let note = Note::new(Code::Changed, &state.node_name(node), detail);
+        return vec![Command::each([announce, drain, Command::Note { note }])];
+    }
     if wish(state, node).is_some_and(|wish| wish != NodeWish::Drained) {
-        let wish = NodeWish::Drained;
-        return vec![Command::WishNode { node, wish }];
+        return vec![drain];
     }
     let is_last = state
         .nodes
@@ -138,13 +147,16 @@ fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
         .all(|it| it.life == Life::Down || it.wish == NodeWish::Drained);
     let stop = |(name, standing): (&String, &cluster::Standing)| {
         let at = standing.at.as_ref()?;
-        let cannot_move = standing.homeless && !state.is_stopped(name);
+        if standing.arrives() || state.is_in_post_copy(standing) {
+            return None;
+        }
+        let cannot_move = standing.homeless && !state.must_stop(name);
         ((gives_up || cannot_move) && at.node == node && at.order == Order::Run).then(|| {
             Command::Stop {
                 name: name.clone(),
                 epoch: at.epoch,
                 // A move discards memory that no other node can load, but this VM waits for its own node.
-                cause: match is_last && standing.keeps_memory() {
+                cause: match state.must_stop(name) || is_last && standing.keeps_memory() {
                     true => Cause::Offline,
                     false => Cause::Moves,
                 },
@@ -154,22 +166,28 @@ fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
     state.roles.iter().filter_map(stop).collect()
 }
 
-/// Lets the node take roles again, if a shutdown drained it.
+/// After a shutdown, lets the node take roles again and starts the roles that need its SAN.
 pub(crate) async fn resume(inner: Arc<Inner>, node: NodeId) {
-    let Some(before) = inner.home.wish_after_boot() else {
-        return;
-    };
+    let before = inner.home.wish_after_boot();
     loop {
         if inner.member.voter().read().await.is_ok() {
-            let is_drained = inner.look(|state| wish(state, node)) == Some(NodeWish::Drained);
-            let command = Command::WishNode { node, wish: before };
-            if !is_drained || inner.member.ask(command).await.is_ok() {
+            let commands: Vec<_> = inner.look(|state| {
+                let before = before.filter(|_| wish(state, node) == Some(NodeWish::Drained));
+                let resume = before.map(|wish| Command::WishNode { node, wish });
+                resume
+                    .into_iter()
+                    .chain(state.announce_san_start(node))
+                    .collect()
+            });
+            if commands.is_empty() || inner.member.ask(Command::each(commands)).await.is_ok() {
                 break;
             }
         }
         sleep(limits::SHUTDOWN_POLL).await;
     }
-    if let Err(error) = inner.home.set_wish_after_boot(None) {
+    if before.is_some()
+        && let Err(error) = inner.home.set_wish_after_boot(None)
+    {
         tracing::warn!(%error, "cannot clear the resume marker; this node will also be resumed after its next start");
     }
 }

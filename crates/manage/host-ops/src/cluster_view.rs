@@ -301,6 +301,13 @@ fn nowhere(
     if let Some(why) = &standing.given_up {
         return ("failed", Some(why.clone()));
     }
+    if let Some(host) = state.awaited_san_host(name) {
+        let why = format!(
+            "waiting for {}, which serves its disks and was shut down",
+            host.name
+        );
+        return ("offline", Some(why));
+    }
     if let Some(first) = state.awaited(&standing.role, node::clock()) {
         return (
             "offline",

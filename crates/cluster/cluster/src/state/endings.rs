@@ -7,10 +7,10 @@ use std::borrow::Cow;
 
 use super::{Standing, State, unknown};
 use crate::check::senseless;
-use crate::command::{Next, Refusal};
+use crate::command::{Command, Next, Refusal, Report};
 use crate::events::Code;
 use crate::guest::Ending;
-use crate::model::{Epoch, Kind, Millis, NodeId, Order, Place, Role, Wish};
+use crate::model::{Epoch, Kind, Millis, NodeId, Order, Place, Reached, Role, Wish};
 
 impl Standing {
     /// Whether its machine's memory is kept when that is ended. Where another definition waits for its next start, a stop makes it
@@ -74,6 +74,14 @@ impl State {
         self.settings.feature_level >= crate::MOVES
     }
 
+    /// Whether a VM still receives memory from its previous node.
+    #[must_use]
+    pub fn is_in_post_copy(&self, standing: &Standing) -> bool {
+        standing
+            .follows_from
+            .is_some_and(|from| self.present().any(|node| node == from))
+    }
+
     /// Ends a machine as somebody wants it. What is wanted of its role follows from what comes then.
     pub(super) fn end(
         &mut self,
@@ -109,8 +117,7 @@ impl State {
             return Err(senseless(name, "the role is not a VM"));
         }
         // Only memory that is all there can be kept.
-        let from = standing.follows_from.filter(|_| ending == Ending::Save);
-        let follows = from.is_some() && self.present().any(|node| Some(node) == from);
+        let follows = ending == Ending::Save && self.is_in_post_copy(standing);
         if standing.arrives() || follows {
             let why = "the VM is being migrated: try again when the migration has finished";
             return Err(senseless(name, why));
@@ -147,6 +154,69 @@ impl State {
             }
         }
         Ok(())
+    }
+
+    /// Extends `end`, which shuts a VM down or powers it off, so that any saved memory is discarded below feature level 8 too.
+    /// A save may be complete without being recorded.
+    ///
+    /// Earlier releases discard the memory when the state disk changes, so this removes and restores that setting in one commit.
+    ///
+    /// # Errors
+    /// The VM is busy, so its memory would stay valid.
+    pub fn with_discard(&self, name: &str, end: Command) -> Result<Command, Refusal> {
+        let standing = self.roles.get(name).ok_or_else(|| unknown("role", name))?;
+        let guest = standing.at.as_ref().filter(|_| standing.has_guest());
+        let is_running = guest.is_some_and(|at| at.order == Order::Run);
+        if self.settings.feature_level >= crate::SITES
+            || standing.role.memory_disk().is_none()
+            || is_running
+        {
+            return Ok(end);
+        }
+        let (mut without, mut resource) = (standing.role.clone(), String::new());
+        for (name, part) in &mut without.resources {
+            if let Kind::Machine { machine } = &mut part.kind {
+                machine.memory_on = None;
+                resource.clone_from(name);
+            }
+        }
+        let set = |role| Command::SetRole {
+            name: name.to_owned(),
+            role: Box::new(role),
+        };
+        let report = |reached| {
+            guest.map(|at| Command::Report {
+                node: at.node,
+                reports: vec![Report {
+                    role: name.to_owned(),
+                    epoch: at.epoch,
+                    resource: resource.clone(),
+                    reached,
+                }],
+            })
+        };
+        let steps = [
+            Some(end),
+            // While there is a guest, a change would wait for its next start.
+            report(Reached::Stopped),
+            Some(set(without)),
+            Some(set(standing.role.clone())),
+            report(Reached::Stopping),
+            standing
+                .next
+                .is_some()
+                .then(|| set(standing.wanted().into_owned())),
+        ];
+        let command = Command::Given {
+            changes: self.changes,
+            command: Box::new(Command::each(steps.into_iter().flatten())),
+        };
+        let mut after = self.clone();
+        after.apply(0, &command)?;
+        if after.roles[name].memory_since == standing.memory_since {
+            return Err(senseless(name, "the VM is still stopping"));
+        }
+        Ok(command)
     }
 
     /// Why the memory of a VM was not saved at its last stop, while the event log has that event.

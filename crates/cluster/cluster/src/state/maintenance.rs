@@ -82,7 +82,7 @@ impl State {
         self.stopped && role != CORE
     }
 
-    /// Whether a cluster stop is still in progress.
+    /// Whether a role that [must stop](Self::must_stop) still runs.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.roles_to_stop().next().is_some()
@@ -90,11 +90,11 @@ impl State {
 
     fn roles_to_stop(&self) -> impl Iterator<Item = &Standing> {
         let roles = self.roles.iter();
-        let roles = roles.filter(|(name, one)| self.is_stopped(name) && one.can_stop());
+        let roles = roles.filter(|(name, one)| one.can_stop() && self.must_stop(name));
         roles.map(|(_, standing)| standing)
     }
 
-    /// The roles that a cluster stop cannot stop yet, because a role that starts after them still runs.
+    /// The roles that cannot stop yet, because a role that starts after them still runs.
     pub(crate) fn stop_later(&self) -> BTreeSet<String> {
         let direct = self.roles_to_stop().flat_map(|one| &one.role.after);
         let mut pending: Vec<&String> = direct.collect();

@@ -12,7 +12,7 @@ use crate::{check, limits};
 pub struct Record {
     /// Starts at 1 and increases with each change.
     pub revision: u64,
-    /// The content, encrypted with the nodes' key.
+    /// The content, encrypted with the nodes' key. Only the list of shut-down SAN hosts is plain.
     pub sealed: String,
 }
 

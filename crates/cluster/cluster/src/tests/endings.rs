@@ -98,7 +98,7 @@ fn a_machine_that_its_guest_has_shut_down_stays_off() {
 }
 
 /// Two nodes, the first of which runs a machine that has a disk for its memory; the number of its placement.
-fn keeping() -> (State, Epoch) {
+pub(super) fn keeping() -> (State, Epoch) {
     let mut state = cluster(2);
     let memory = Command::AddDisk {
         name: "memory".to_owned(),
@@ -134,7 +134,7 @@ fn runs(state: &mut State) -> Epoch {
     epoch
 }
 
-fn owner(state: &State) -> Option<NodeId> {
+pub(super) fn owner(state: &State) -> Option<NodeId> {
     state.roles["mail"].at.as_ref().map(|at| at.node)
 }
 
@@ -441,4 +441,35 @@ fn a_failed_save_is_shown_until_the_next_stop() {
         .unwrap();
     ended(&mut state, epoch);
     assert_eq!(state.save_error("mail"), None);
+}
+
+#[test]
+fn a_power_off_discards_an_unrecorded_save_at_earlier_feature_levels() {
+    for level in [crate::MOVES, crate::POOLS] {
+        for stage in ["saving", "lost", "saved"] {
+            let (mut state, epoch) = keeping();
+            state.settings.feature_level = level;
+            state
+                .apply(1, &end(epoch, Ending::Save, Next::Off))
+                .unwrap();
+            let mut off = Command::WishRole {
+                name: name(),
+                wish: Wish::Offline,
+            };
+            match stage {
+                "saving" => off = end(epoch, Ending::SwitchOff, Next::Off),
+                "lost" => settle(&mut state, &[1]),
+                _ => ended(&mut state, epoch),
+            }
+            let before = state.roles["mail"].clone();
+            let command = state.with_discard("mail", off).unwrap();
+            state.apply(2, &command).unwrap();
+            let after = &state.roles["mail"];
+            assert!(after.memory_since > before.memory_since, "{stage}");
+            assert_eq!(
+                (&after.role, &after.next, after.kept),
+                (&before.role, &None, None)
+            );
+        }
+    }
 }

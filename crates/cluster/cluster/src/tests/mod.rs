@@ -9,6 +9,7 @@ mod order;
 mod places;
 mod pools;
 mod room;
+mod shutdown;
 mod simulation;
 mod state;
 mod traffic;

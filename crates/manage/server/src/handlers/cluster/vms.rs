@@ -158,10 +158,17 @@ async fn end(app: App, name: String, by: By, request: EndMachine) -> Result<Clus
     let decide = || {
         look(&node, |state| {
             let to = to.as_deref().map(|to| node_named(state, to)).transpose()?;
-            ends(state, &name, (ending, next), to)
+            let command = ends(state, &name, (ending, next), to)?;
+            let discard =
+                (ending != Ending::Save).then(|| state.with_discard(&name, command.clone()));
+            Result::Ok(match discard.transpose() {
+                Ok(extended) => (extended.unwrap_or(command), None),
+                Err(refusal) => (command, Some(refusal)),
+            })
         })
     };
-    let command = decide()?;
+    let _ = node.member().voter().read().await;
+    let (command, mut not_discarded) = decide()?;
     let is_saving = |state: &Database| state.roles.get(&name).is_some_and(Standing::is_saving);
     if ending == Ending::SwitchOff
         && matches!(next, Then::Off | Then::Again)
@@ -185,15 +192,23 @@ async fn end(app: App, name: String, by: By, request: EndMachine) -> Result<Clus
         (Then::Elsewhere, Some(to)) => format!(" to migrate it to {to}"),
     };
     let what = format!("{way} VM {name}{then}");
-    let result = act(&app, &by, command.clone(), &name, &what).await;
+    let mut result = act(&app, &by, command.clone(), &name, &what).await;
     // A VM that keeps failing can get a new epoch during the request, and must still be stoppable.
     if result.is_err() && matches!(next, Then::Off) {
         let _ = node.member().voter().read().await;
-        if let Some(current) = decide().ok().filter(|current| *current != command) {
-            return act(&app, &by, current, &name, &what).await;
+        if let Some((current, refusal)) = decide().ok().filter(|(current, _)| *current != command) {
+            result = act(&app, &by, current, &name, &what).await;
+            not_discarded = refusal;
         }
     }
-    result
+    let view = result?;
+    not_discarded.map_or(Ok(view), |why| {
+        let problem = problem!(
+            Refused,
+            "{what}, but it may still resume from saved memory: {why}"
+        );
+        Err(problem.next("repeat the command when the VM is no longer busy"))
+    })
 }
 
 /// What ends a machine where it is.
@@ -212,9 +227,7 @@ fn ends(
         Then::Elsewhere => Next::Elsewhere { to },
     };
     let can_discard = ending != Ending::Save && state.settings.feature_level >= cluster::SITES;
-    let discards = can_discard && ending == Ending::SwitchOff;
-    let stays_saved = standing.is_saved() || ending == Ending::ShutDown && standing.is_saving();
-    if ending != Ending::Save && !discards && stays_saved {
+    if ending == Ending::ShutDown && (standing.is_saved() || standing.is_saving()) {
         let problem = problem!(
             Refused,
             "VM {name} is saved or being saved, and would resume at its next start"
