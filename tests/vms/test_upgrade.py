@@ -6,9 +6,11 @@ from pathlib import Path
 import pytest
 
 from cluster.clustered import ask, sanctum, status
+from cluster.test_saving import FILLED, has_memory
 from harness import programs, wait
 from vms.protection import SMALL, grant_repository, read, write
 from vms.site import disk_file, pool_disks, pooled, refused
+from vms.test_slow_work import filling_guest
 
 
 def upgrade(place, host):
@@ -66,3 +68,27 @@ def test_long_every_mix_of_releases_works(context, first):
             if host is one:
                 assert "earlier release" in refused(one, "task", "show", f"{two.label}:1")
                 assert "upgrade all nodes" in refused(one, "vm", "schedule", "set", "snapshots", "--lock-days=1")
+
+
+@pytest.mark.timeout(600)
+def test_long_a_power_off_discards_saved_memory_on_both_releases(context):
+    if not (previous := os.environ.get("SANCTUM_PREVIOUS")):
+        pytest.skip("SANCTUM_PREVIOUS is not set")
+    with pooled(context, secure_boot=False, programs=Path(previous)) as place:
+        new, old = place.nodes
+        upgrade(place, new)
+        sanctum(new, "cluster", "node", "drain", new.label)
+        sanctum(new, "cluster", "disk", "create", "memory", "--size=128M")
+        sanctum(new, "vm", "create", "guest", "--disk=8M", "--memory=64M", "--cpus=1", "--state-disk=memory", "--offline")
+        with disk_file(place, "guest-disk0").open("r+b", buffering=0) as disk:
+            disk.write(filling_guest(FILLED))
+            sanctum(new, "vm", "start", "guest")
+            wait.until("the guest fills its memory", lambda: has_memory(old), 120, 0.5)
+            disk.seek(0)
+            disk.write(bytes(512))
+        for force in (False, True):
+            sanctum(new, "vm", "stop", "guest")
+            if force:
+                sanctum(new, "vm", "stop", "guest", "--force")
+            sanctum(new, "vm", "start", "guest")
+            assert has_memory(old) != force

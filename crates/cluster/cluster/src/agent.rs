@@ -552,7 +552,11 @@ impl Agent {
                 .as_ref()
                 .map(|placement| placement.epoch);
             let mut units = self.of_role(name);
-            units.any(|(place, unit)| Some(place.epoch) != at && unit.is_here())
+            // After post-copy, a stuck disk holds no memory and must not delay the VM's stop.
+            let was_lost = state.roles[name].left.contains(&node);
+            units.any(|(place, unit)| {
+                Some(place.epoch) != at && unit.is_here() && (was_lost || !unit.is_stuck_disk())
+            })
         };
         let left = state
             .roles

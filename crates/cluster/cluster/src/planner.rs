@@ -90,7 +90,7 @@ struct Draft<'a> {
     taken: Taken,
     /// Those that move.
     traffic: Traffic,
-    /// Roles whose turn in a cluster stop has not come yet.
+    /// Roles whose turn to stop has not come yet.
     stop_later: BTreeSet<String>,
 }
 
@@ -228,13 +228,13 @@ impl Draft<'_> {
     /// Plans for a role that must not move: it is in maintenance mode, or it must stop.
     fn keep_or_stop(&mut self, name: &str, here: NodeId, epoch: Epoch) {
         let standing = &self.state.roles[name];
-        let is_stopped = self.state.must_stop(name);
+        let must_stop = self.state.must_stop(name);
         let blocks_drain = self.is_drained(here) && standing.moving.is_none();
         let name = name.to_owned();
-        if standing.role.wish == Wish::Offline || is_stopped && !self.stop_later.contains(&name) {
+        if standing.role.wish == Wish::Offline || must_stop && !self.stop_later.contains(&name) {
             let cause = Cause::Offline;
             self.decide(Command::Stop { name, epoch, cause });
-        } else if blocks_drain && !is_stopped && !standing.homeless {
+        } else if blocks_drain && !must_stop && !standing.homeless {
             self.decide(Command::Homeless { name });
         }
     }
@@ -410,7 +410,7 @@ impl Draft<'_> {
     fn finds_home(&self, name: &str) -> bool {
         self.state.roles.get(name).is_some_and(|standing| {
             let waits = standing.at.is_none() && standing.homeless && standing.wants_owner();
-            waits && self.choose(name, standing, None).is_some()
+            waits && !self.state.must_stop(name) && self.choose(name, standing, None).is_some()
         })
     }
 

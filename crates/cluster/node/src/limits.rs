@@ -173,3 +173,6 @@ pub const SITE_LIST_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// Evicted nodes that a managed host remembers.
 pub const SITE_EVICTED_MAX: usize = 256;
+
+/// How long a node keeps voting after its drain at a shutdown.
+pub const SHUTDOWN_LINGER: Duration = Duration::from_secs(1);

@@ -54,6 +54,8 @@ async fn drain(inner: &Inner, node: NodeId) {
                 || now - last_transfer >= limits::SHUTDOWN_MOVE_TIME;
             let commands = inner.look(|state| next(state, node, gives_up));
             if commands.is_empty() && !is_here && (gives_up || !holds_the_vote(inner)) {
+                // Another node that shuts down needs this vote to learn that its roles have stopped.
+                sleep(limits::SHUTDOWN_LINGER).await;
                 return;
             }
             for command in commands {
@@ -89,7 +91,7 @@ fn is_transferring(state: &State) -> bool {
             // A migration that keeps failing is retried forever.
             let is_migrating =
                 standing.moving.is_some() && standing.stays < cluster::limits::STAYS_MAX;
-            (is_saving || is_migrating) && is_leaving(at.node)
+            (is_saving || is_migrating || state.is_in_post_copy(standing)) && is_leaving(at.node)
                 || standing.follows_from.is_some_and(is_leaving)
         })
     })

@@ -524,6 +524,9 @@ pub struct RoleView {
     pub resources: Vec<ResourceView>,
     /// Definition of the role.
     pub role: RoleText,
+    /// Whether the role's VM still receives memory from its previous node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub post_copy: bool,
     /// Whether the role's VM has changes that take effect at its next start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,

@@ -243,6 +243,7 @@ fn role_view(
         stayed: stayed(state, name, standing),
         resources: resources.collect(),
         role: text(state, &standing.wanted()),
+        post_copy: standing.at.is_some() && state.is_in_post_copy(standing),
         pending: standing.next.is_some(),
         maintenance: state.in_maintenance(name),
         stopped: standing.stopped_resources().into_iter().collect(),
@@ -303,7 +304,7 @@ fn nowhere(
     }
     if let Some(host) = state.awaited_san_host(name) {
         let why = format!(
-            "waiting for {}, which serves its disks and was shut down",
+            "waiting for {}, which serves its disks and was shut down: start that host",
             host.name
         );
         return ("offline", Some(why));

@@ -188,6 +188,10 @@ impl Unit {
         )
     }
 
+    pub(super) const fn is_stuck_disk(&self) -> bool {
+        self.resists() && matches!(self.kind, Some(Kind::Disk { .. }))
+    }
+
     /// Whether it is an address that is wanted here.
     pub(super) const fn holds_address(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Running)

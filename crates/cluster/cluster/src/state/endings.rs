@@ -163,7 +163,7 @@ impl State {
     ///
     /// # Errors
     /// The VM is busy, so its memory would stay valid.
-    pub fn with_discard(&self, name: &str, end: Command) -> Result<Command, Refusal> {
+    pub fn with_discard(&self, name: &str, end: Vec<Command>) -> Result<Command, Refusal> {
         let standing = self.roles.get(name).ok_or_else(|| unknown("role", name))?;
         let guest = standing.at.as_ref().filter(|_| standing.has_guest());
         let is_running = guest.is_some_and(|at| at.order == Order::Run);
@@ -171,7 +171,7 @@ impl State {
             || standing.role.memory_disk().is_none()
             || is_running
         {
-            return Ok(end);
+            return Ok(Command::each(end));
         }
         let (mut without, mut resource) = (standing.role.clone(), String::new());
         for (name, part) in &mut without.resources {
@@ -196,7 +196,6 @@ impl State {
             })
         };
         let steps = [
-            Some(end),
             // While there is a guest, a change would wait for its next start.
             report(Reached::Stopped),
             Some(set(without)),
@@ -209,7 +208,9 @@ impl State {
         ];
         let command = Command::Given {
             changes: self.changes,
-            command: Box::new(Command::each(steps.into_iter().flatten())),
+            command: Box::new(Command::each(
+                end.into_iter().chain(steps.into_iter().flatten()),
+            )),
         };
         let mut after = self.clone();
         after.apply(0, &command)?;

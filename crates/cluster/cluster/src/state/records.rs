@@ -1,4 +1,5 @@
 //! Shared records: encrypted documents that the database stores without interpreting them.
+//! The exception is the list of shut-down SAN hosts, which is plain because the planner reads it.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,7 @@ use crate::{check, limits};
 pub struct Record {
     /// Starts at 1 and increases with each change.
     pub revision: u64,
-    /// The content, encrypted with the nodes' key. Only the list of shut-down SAN hosts is plain.
+    /// The content, encrypted with the nodes' key.
     pub sealed: String,
 }
 

@@ -28,23 +28,19 @@ impl State {
                 .get(id)
                 .is_some_and(|node| self.shares_host(node, san))
         };
-        let is_gone = |san: &String| {
-            hosts
-                .keys()
-                .chain(hosts.values().flatten())
-                .any(|id| serves(id, san))
-        };
         let mut resources = self.roles.get(role)?.role.resources.values();
         resources.find_map(|resource| {
             let Kind::Disk { disk } = &resource.kind else {
                 return None;
             };
             let sans = self.disks.get(disk).filter(|disk| !disk.is_iso())?.sans();
-            let host = hosts
-                .keys()
-                .find(|id| sans.iter().any(|san| serves(id, san)))?;
+            let own = hosts
+                .iter()
+                .filter(|(id, _)| sans.iter().any(|san| serves(id, san)));
+            let gone = Vec::from_iter(own.flat_map(|(id, down)| std::iter::once(id).chain(down)));
             // One remaining gateway is enough.
-            self.nodes.get(host).filter(|_| sans.iter().all(is_gone))
+            let is_lost = sans.iter().all(|san| gone.iter().any(|id| serves(id, san)));
+            self.nodes.get(gone.first()?).filter(|_| is_lost)
         })
     }
 
@@ -79,16 +75,22 @@ impl State {
     pub fn announce_san_start(&self, id: NodeId) -> Option<Command> {
         self.change_san_hosts(|hosts| {
             hosts.remove(&id);
-            for down in hosts.values_mut() {
-                down.remove(&id);
-            }
         })
     }
 
-    /// The command that forgets the shutdown of nodes that were resumed or evicted, if one is needed.
+    /// The command that forgets the nodes that were resumed, evicted or have returned, if one is needed.
     pub(crate) fn forget_san_shutdowns(&self) -> Option<Command> {
         let wish = |id: &NodeId| self.nodes.get(id).map(|node| node.wish);
-        self.change_san_hosts(|hosts| hosts.retain(|id, _| wish(id) == Some(NodeWish::Drained)))
+        self.change_san_hosts(|hosts| {
+            hosts.retain(|id, down| {
+                down.retain(|id| {
+                    self.nodes
+                        .get(id)
+                        .is_some_and(|node| node.life == Life::Down)
+                });
+                wish(id) == Some(NodeWish::Drained)
+            })
+        })
     }
 
     fn stopped_san_hosts(&self) -> Shutdowns {

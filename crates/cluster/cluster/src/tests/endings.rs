@@ -462,7 +462,7 @@ fn a_power_off_discards_an_unrecorded_save_at_earlier_feature_levels() {
                 _ => ended(&mut state, epoch),
             }
             let before = state.roles["mail"].clone();
-            let command = state.with_discard("mail", off).unwrap();
+            let command = state.with_discard("mail", vec![off]).unwrap();
             state.apply(2, &command).unwrap();
             let after = &state.roles["mail"];
             assert!(after.memory_since > before.memory_since, "{stage}");

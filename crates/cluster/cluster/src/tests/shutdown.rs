@@ -93,8 +93,7 @@ fn a_gateway_counts_as_gone_only_if_it_failed_before_the_shutdown() {
     settle(&mut state, &[2]);
     shut_down(&mut state, A);
     assert!(state.must_stop("mail"));
-    let start = state.announce_san_start(B).unwrap();
-    state.apply(2, &start).unwrap();
+    settle(&mut state, &[]);
     assert!(!state.must_stop("mail"));
 
     shut_down(&mut later, A);

@@ -266,6 +266,7 @@ pub(super) mod tests {
                 portals: Vec::new(),
             }],
             roles: vec![RoleView {
+                post_copy: false,
                 name: "db".to_owned(),
                 state: "online".to_owned(),
                 why: None,

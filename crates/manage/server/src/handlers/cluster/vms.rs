@@ -159,27 +159,14 @@ async fn end(app: App, name: String, by: By, request: EndMachine) -> Result<Clus
         look(&node, |state| {
             let to = to.as_deref().map(|to| node_named(state, to)).transpose()?;
             let command = ends(state, &name, (ending, next), to)?;
-            let discard =
-                (ending != Ending::Save).then(|| state.with_discard(&name, command.clone()));
-            Result::Ok(match discard.transpose() {
-                Ok(extended) => (extended.unwrap_or(command), None),
-                Err(refusal) => (command, Some(refusal)),
-            })
+            match ending {
+                Ending::Save => Ok((command, None)),
+                _ => without_memory(state, &name, (ending, next), command),
+            }
         })
     };
     let _ = node.member().voter().read().await;
     let (command, mut not_discarded) = decide()?;
-    let is_saving = |state: &Database| state.roles.get(&name).is_some_and(Standing::is_saving);
-    if ending == Ending::SwitchOff
-        && matches!(next, Then::Off | Then::Again)
-        && look(&node, is_saving)
-    {
-        // The command that waits for the save must not succeed.
-        let code = cluster::events::Code::MemoryNotKept;
-        let note = cluster::events::Note::new(code, &name, "an administrator powered the VM off");
-        let what = format!("canceled the save of VM {name}");
-        act(&app, &by, Command::Note { note }, &name, &what).await?;
-    }
     let way = match ending {
         Ending::Save => "began to save",
         Ending::ShutDown => "shut down",
@@ -209,6 +196,28 @@ async fn end(app: App, name: String, by: By, request: EndMachine) -> Result<Clus
         );
         Err(problem.next("repeat the command when the VM is no longer busy"))
     })
+}
+
+/// Extends a shutdown or power-off so that it discards saved memory. If that is impossible, a stop still happens and the reason is returned.
+fn without_memory(
+    state: &Database,
+    name: &str,
+    (ending, next): (Ending, Then),
+    end: Command,
+) -> Result<(Command, Option<cluster::Refusal>)> {
+    let mut commands = Vec::new();
+    if ending == Ending::SwitchOff && state.roles.get(name).is_some_and(Standing::is_saving) {
+        // The command that waits for the save must not succeed.
+        let code = cluster::events::Code::MemoryNotKept;
+        let note = cluster::events::Note::new(code, name, "an administrator powered the VM off");
+        commands.push(Command::Note { note });
+    }
+    commands.push(end);
+    match state.with_discard(name, commands.clone()) {
+        Ok(command) => Ok((command, None)),
+        Err(why) if matches!(next, Then::Off) => Ok((Command::each(commands), Some(why))),
+        Err(why) => Err(problem!(Refused, "{why}")),
+    }
 }
 
 /// What ends a machine where it is.

@@ -38,11 +38,12 @@ fn vm_state(role: &RoleView) -> Option<&Reached> {
     states(role, has_state_disk).next()?
 }
 
-/// Whether the role's node may be saving or loading memory.
+/// Whether the role's node may be saving, loading or receiving memory.
 fn is_transferring(role: &RoleView) -> bool {
     let mut disks = states(role, |kind| matches!(kind, Kind::Disk { .. }));
     match vm_state(role) {
         Some(Reached::Stopping) => true,
+        Some(Reached::Running) => role.post_copy,
         Some(Reached::Starting) => disks.all(|disk| disk == Some(&Reached::Running)),
         _ => false,
     }
