@@ -66,8 +66,10 @@ def test_a_role_fails_after_the_disk_timeout_and_returns_with_the_san(context):
         form(place)
         sanctum(place.nodes[0], "cluster", "disk-timeout", "10")
         add_writer(place, "data", PORT)
+        epoch = role(place.nodes[0], "data")["epoch"]
         place.san.kill_service()
-        wait.until("the role fails", lambda: placement(place, "data")[1] != "online", 60)
+        # The failing placement can also show as starting for a moment.
+        wait.until("the role fails over", lambda: role(place.nodes[0], "data").get("epoch", epoch) > epoch, 60)
         wait.until("the role waits", lambda: placement(place, "data")[1] == "starting", 60)
         stays(10, lambda: placement(place, "data"))
         sanctum(place.nodes[0], "cluster", "role", "stop", "data")
