@@ -46,6 +46,8 @@ struct Inner {
     trouble: RwLock<Option<String>>,
     /// Held while this host becomes a node, or ends to be one.
     changing: tokio::sync::Mutex<()>,
+    /// Held briefly after a restart, while the replica may lack changes that it had applied before.
+    catching_up: tokio::sync::Mutex<()>,
     first_voter: OnceLock<u64>,
     runtime: Handle,
     /// Opens the node anew when a setting asks for it.
@@ -107,6 +109,7 @@ impl ClusterHost {
             changed: watch::Sender::new(()),
             trouble: RwLock::default(),
             changing: tokio::sync::Mutex::default(),
+            catching_up: tokio::sync::Mutex::default(),
             first_voter: OnceLock::new(),
             runtime,
             keeper: parking_lot::Mutex::default(),
@@ -187,6 +190,7 @@ impl ClusterHost {
         if self.node().is_none() && self.0.trouble.read().is_none() {
             drop(tokio::time::timeout(node::limits::TRY_AGAIN, self.0.changing.lock()).await);
         }
+        drop(self.0.catching_up.lock().await);
     }
 
     /// Waits until all new nodes have reported their capacity for VMs, which they do within seconds.
@@ -403,12 +407,15 @@ impl ClusterHost {
                         inner
                             .first_voter
                             .get_or_init(|| again.member().voter().id().0);
+                        let _catching_up = inner.catching_up.lock().await;
                         *inner.node.write() = Some(again.clone());
                         inner.changed.send_replace(());
                         if let Some(trouble) = inner.trouble.write().take() {
                             let note = Note::new(Event::DatabaseFailing, again.name(), &trouble);
                             again.member().tell(note);
                         }
+                        let read = Box::pin(again.member().voter().read());
+                        let _ = tokio::time::timeout(node::limits::TRY_AGAIN, read).await;
                         node = Some(again);
                     }
                     Ok(None) => return,
