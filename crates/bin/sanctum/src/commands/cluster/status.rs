@@ -224,13 +224,16 @@ pub(super) mod tests {
         }
     }
 
-    /// Two nodes and a witness; all is well.
-    pub(in super::super) fn well() -> ClusterView {
-        let voter = |name: &str, witness| VoterView {
+    fn voter(name: &str, witness: bool) -> VoterView {
+        VoterView {
             name: name.to_owned(),
             witness,
             silent: None,
-        };
+        }
+    }
+
+    /// Two nodes and a witness; all is well.
+    pub(in super::super) fn well() -> ClusterView {
         ClusterView {
             name: "web".to_owned(),
             id: "0123abcd".to_owned(),
