@@ -221,9 +221,7 @@ async fn missing_blocks_are_proven_before_they_leave() {
     let key = |state| hashes::Key::of_file(state, true, &secrets, Version::V2);
     site.get("/other", &ASKING).await.information();
     hashes.keep(key(&state), &hashes.find(&key(&of)).unwrap(), true);
-    // The server aborts the response, possibly before its header is sent.
-    let reply = site.try_ask(Method::GET, "/file", &missing).await;
-    assert!(!reply.is_ok_and(|reply| reply.body.is_ok()));
+    site.get("/file", &missing).await.body.unwrap_err();
     // They are forgotten, and made anew.
     let reply = site.get("/file", &ASKING).await;
     assert_eq!(which(&reply.information(), &[&other, &data]), 1);
