@@ -50,6 +50,11 @@ pub(crate) fn pieces<S>(stream: S) -> Body
 where
     S: Stream<Item = Result<Bytes, BodyError>> + Send + 'static,
 {
+    // At an error, hyper drops what it has not flushed, even the header. It flushes when the body is pending.
+    let stream = stream.or_else(|error| async {
+        tokio::task::yield_now().await;
+        Err(error)
+    });
     StreamBody::new(stream.map_ok(Frame::data)).boxed_unsync()
 }
 
