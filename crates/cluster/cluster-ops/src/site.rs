@@ -45,18 +45,21 @@ impl Service {
 
     /// Tokens for the other services on a node's host. A node refuses this until it has caught up with the database.
     pub(crate) async fn tokens(&self, node: &Node) -> Result<Vec<String>, StepError> {
-        let deadline = node::now() + limits::CATCH_UP_TIME_MAX;
+        let began = node::now();
+        let deadline = began + limits::CATCH_UP_TIME_MAX;
         while let Some(place) = self.place.as_ref().filter(|_| node::now() < deadline) {
             let links = node.member().links();
             match links
                 .call(place, route::SITE_SERVICES, &(), CALL_TIME_MAX)
                 .await
             {
-                Err(CallError::Refused { status: 403, .. }) => {
-                    tokio::time::sleep(limits::CATCH_UP_POLL).await
-                }
+                Err(CallError::Refused { status: 403, .. }) => {}
+                // A node that applies a long log can be too busy to accept a connection.
+                Err(CallError::NotSent { .. })
+                    if !self.is_down && began.elapsed() < CALL_TIME_MAX => {}
                 answer => return Ok(answer?),
             }
+            tokio::time::sleep(limits::CATCH_UP_POLL).await;
         }
         self.call(node, route::SITE_SERVICES, &()).await
     }

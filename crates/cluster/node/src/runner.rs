@@ -266,11 +266,16 @@ async fn lease(inner: Arc<Inner>, news: mpsc::Sender<News>, is_idle: bool) {
     if is_idle && crate::roster::report::is_superseded(&inner).await {
         return;
     }
-    let mut timer = interval(inner.timing.renew);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let period = u64::try_from(inner.timing.renew.as_millis())
+        .unwrap_or(1)
+        .max(1);
+    let mut next = crate::now();
     loop {
-        timer.tick().await;
+        sleep_until(next.into()).await;
         let asked = crate::now();
+        // All nodes ask at the same time of day, so that one round of heartbeats confirms them all.
+        // Whatever the clock does, the pause is at most one period.
+        next = asked + Duration::from_millis(period - crate::clock() % period);
         if inner.member.voter().read().await.is_ok()
             && news.send(News::Confirmed(asked)).await.is_err()
         {

@@ -170,6 +170,8 @@ pub struct Management {
     path: PathBuf,
     trust: Trust,
     managers: Mutex<Option<Managers>>,
+    /// Keeps the connections to the nodes open between updates.
+    links: Mutex<Option<Links>>,
     /// When the last completed update began.
     updated: Mutex<Option<Instant>>,
     /// Held during each change. Holds the content of the file.
@@ -191,6 +193,7 @@ impl Management {
             trust,
             saved: stored.clone().into(),
             managers: stored.into(),
+            links: Mutex::default(),
             updated: Mutex::default(),
         }
     }
@@ -249,7 +252,8 @@ impl Management {
             return;
         };
         let began = crate::now();
-        let links = Links::new(self.trust.clone(), managers.cluster.clone(), limits::TEND);
+        let connect = || Links::new(self.trust.clone(), managers.cluster.clone(), limits::TEND);
+        let links = self.links.lock().get_or_insert_with(connect).clone();
         let ask = async |(id, node): (NodeId, Entry)| {
             let place = Place::of(&node.host, &node.addresses)?;
             Some((
@@ -294,6 +298,7 @@ impl Management {
             .await
             .map_err(JoinError::from)?;
         *self.managers.lock() = Some(managers);
+        *self.links.lock() = None;
         *self.updated.lock() = Some(crate::now());
         Ok(())
     }
@@ -304,6 +309,7 @@ impl Management {
         let mut saved = self.saved.lock().await;
         self.save(&mut saved, None).await?;
         *self.managers.lock() = None;
+        *self.links.lock() = None;
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::health::{FileSystemSpace, HealthCheck, HealthMute, HealthStatus};
 use cluster::State;
@@ -64,6 +65,13 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    fn is_suspect(&self) -> bool {
+        self.error.is_some()
+            || !self.report.complete
+            || !self.report.lost_portals.is_empty()
+            || u128::from(self.offset.unsigned_abs()) > limits::PEER_SLOW.as_millis()
+    }
+
     /// Why a node cannot manage this host.
     pub(crate) fn obstacle(&self, is_node: bool) -> Option<String> {
         match &self.error {
@@ -81,6 +89,7 @@ pub(crate) struct Probes {
     /// By name, cluster and place.
     hosts: BTreeMap<(String, String, String), watch::Receiver<Peer>>,
     portals: BTreeMap<SocketAddr, watch::Receiver<bool>>,
+    host_count: Arc<AtomicUsize>,
 }
 
 impl Probes {
@@ -89,6 +98,8 @@ impl Probes {
         let mut old = std::mem::take(self);
         let Some(node) = node else { return };
         let (hosts, portals) = node.member().voter().look(targets);
+        self.host_count = old.host_count;
+        self.host_count.store(hosts.len(), Ordering::Relaxed);
         for (name, place) in hosts
             .into_iter()
             .filter(|(_, place)| place.host != trust.fingerprint())
@@ -96,7 +107,13 @@ impl Probes {
             let key = (name, node.cluster().to_owned(), place.to_string());
             let probe = old.hosts.remove(&key).unwrap_or_else(|| {
                 let (sender, receiver) = watch::channel(Peer::default());
-                boxed::spawn(poll_host(trust.clone(), key.1.clone(), place, sender));
+                boxed::spawn(poll_host(
+                    trust.clone(),
+                    key.1.clone(),
+                    place,
+                    sender,
+                    Arc::clone(&self.host_count),
+                ));
                 receiver
             });
             self.hosts.insert(key, probe);
@@ -153,7 +170,13 @@ fn targets(state: &State) -> (Vec<(String, Place)>, BTreeSet<SocketAddr>) {
     (hosts.collect(), portals.copied().collect())
 }
 
-async fn poll_host(trust: Trust, cluster: String, place: Place, peer: watch::Sender<Peer>) {
+async fn poll_host(
+    trust: Trust,
+    cluster: String,
+    place: Place,
+    peer: watch::Sender<Peer>,
+    host_count: Arc<AtomicUsize>,
+) {
     // Consensus must not share connections that this runtime drives.
     let links = Links::new(trust, cluster, limits::PEER_SLOW);
     while !peer.is_closed() {
@@ -185,6 +208,16 @@ async fn poll_host(trust: Trust, cluster: String, place: Place, peer: watch::Sen
             Err(CallError::Refused { status: 404, .. }) => *peer = Peer::default(),
             Err(error) => peer.error = Some(error.to_string()),
         });
-        sleep(limits::INTERVAL).await;
+        let intervals = host_count
+            .load(Ordering::Relaxed)
+            .div_ceil(limits::PEERS_PER_INTERVAL);
+        let intervals = u32::try_from(intervals).unwrap_or(u32::MAX);
+        // One bad sample must not last long enough to raise a check.
+        let most = if peer.borrow().is_suspect() {
+            1
+        } else {
+            limits::PEER_INTERVALS_MAX
+        };
+        sleep(limits::INTERVAL * intervals.clamp(1, most)).await;
     }
 }

@@ -1,7 +1,7 @@
 //! What this voter answers to the others.
 
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant, sleep_until};
 
 use crate::engine::{Snapshot, SnapshotMeta, Types, Vote};
 use crate::error::{Failure, ProposeError};
@@ -9,6 +9,10 @@ use crate::machine::Image;
 use crate::message::{self, Answer, Header, Part, Refusal, Request};
 use crate::voter::{Inner, Voter};
 use crate::{StateMachine, VoterId};
+
+/// With more voters, the reads of other members wait up to [`READ_BATCH_TIME`] for each other.
+const UNBATCHED_VOTERS_MAX: usize = 5;
+const READ_BATCH_TIME: Duration = Duration::from_millis(15);
 
 /// A snapshot of which not all pieces are there.
 #[derive(Debug)]
@@ -105,6 +109,7 @@ impl<M: StateMachine> Inner<M> {
             }
             Request::Read => {
                 let deadline = Instant::now() + self.post.timing.patience;
+                self.join_read_batch().await;
                 let index = self.read_here(deadline).await;
                 Answer::Read(index.ok_or(Refusal::NotLeader)?)
             }
@@ -112,6 +117,21 @@ impl<M: StateMachine> Inner<M> {
         // What was promised while the store was being given up is not said.
         self.alive().map_err(|_| Refusal::Stopped)?;
         Ok(answer)
+    }
+
+    /// Each read costs a message to every member, but the engine confirms simultaneous reads with one round.
+    async fn join_read_batch(&self) {
+        if self.post.members.lock().voters.len() <= UNBATCHED_VOTERS_MAX {
+            return;
+        }
+        let end = {
+            let (mut end, now) = (self.read_batch.lock(), Instant::now());
+            if *end <= now {
+                *end = now + READ_BATCH_TIME;
+            }
+            *end
+        };
+        sleep_until(end).await;
     }
 
     fn stopped(&self, error: &dyn std::fmt::Display) -> Refusal {

@@ -61,6 +61,8 @@ pub(crate) struct Inner<M: StateMachine> {
     pub(crate) incoming: Mutex<Option<Incoming>>,
     pub(crate) served: Semaphore,
     pub(crate) callers: Semaphore,
+    /// When the current batch of reads from other members is passed to the engine.
+    pub(crate) read_batch: Mutex<Instant>,
     machine: Arc<RwLock<Applied<M>>>,
     proposals: Semaphore,
 }
@@ -148,6 +150,7 @@ impl<M: StateMachine> Voter<M> {
             incoming: Mutex::new(None),
             served: Semaphore::new(limits::SERVED_MAX),
             callers: Semaphore::new(limits::PROPOSALS_MAX),
+            read_batch: Mutex::new(Instant::now()),
             machine,
             proposals: Semaphore::new(limits::PROPOSALS_MAX),
         });
