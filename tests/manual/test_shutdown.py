@@ -1,16 +1,19 @@
 """Under systemd, a host's shutdown keeps the memory of VMs."""
 
 import os
+import shutil
 import time
+from pathlib import Path
 
 import pytest
 
-from harness import wait
+from harness import programs, wait
 from manual.test_vms import query
 from vms.test_slow_work import filling_guest
 
 #: In `prove`, the save outlasts both limits of a shutdown: 22 and 27 minutes.
 SECONDS = int(os.environ.get("SANCTUM_SLOW_SECONDS", "20")) * 3 // 2
+VMS = ("mail", "web")
 
 
 @pytest.mark.timeout(600 + 2 * SECONDS)
@@ -50,23 +53,33 @@ def shut_down(host):
     wait.until("the services stop", lambda: host.check(states).split() == ["inactive"] * 2, 180, 1)
 
 
+def create_vms(host):
+    for name in VMS:
+        host.check(f"sanctum cluster disk create {name}-memory --size 96M")
+        host.check(f"sanctum vm create {name} --disk 1M --memory 32M --state-disk {name}-memory")
+    assert {query(host, f"vm show {name}")["node"] for name in VMS} == {"node1", "node2"}
+
+
+def count_saved(host):
+    return host.check("head -qc 512 /srv/pool/*.img").count("identity")
+
+
+def expect_only_mail_to_resume(host):
+    wait.until("mail resumes", lambda: count_saved(host) == 1 and query(host, "vm show mail")["state"] == "online", 240, 1)
+    assert query(host, "vm show web")["state"] == "offline"
+    assert "save_error" not in query(host, "vm show mail")
+
+
 @pytest.mark.timeout(900)
 def test_the_pool_host_saves_the_vms_of_all_nodes(site):
     first, second = site.host("node1"), site.host("node2")
     first.check("sanctum site create office --pool-path /srv/pool")
     first.check("sanctum site add " + second.check("sanctum site prepare"))
-    names = ("mail", "web")
-    for name in names:
-        first.check(f"sanctum cluster disk create {name}-memory --size 96M")
-        first.check(f"sanctum vm create {name} --disk 1M --memory 32M --state-disk {name}-memory")
-    assert {query(first, f"vm show {name}")["node"] for name in names} == {"node1", "node2"}
-
-    def count_saved():
-        return first.check("head -qc 512 /srv/pool/*.img").count("identity")
+    create_vms(first)
 
     shut_down(first)
-    assert count_saved() == 2
-    for name in names:
+    assert count_saved(first) == 2
+    for name in VMS:
         assert "waiting for node1" in second.check(f"sanctum vm show {name}")
     # A stop that is requested in the meantime still holds after the boot.
     second.check("sanctum vm stop web")
@@ -74,6 +87,45 @@ def test_the_pool_host_saves_the_vms_of_all_nodes(site):
 
     for host in (second, first):
         host.check("systemctl start sanctum-san sanctum-node")
-    wait.until("mail resumes", lambda: count_saved() == 1 and query(first, "vm show mail")["state"] == "online", 240, 1)
-    assert query(first, "vm show web")["state"] == "offline"
-    assert "save_error" not in query(first, "vm show mail")
+    expect_only_mail_to_resume(first)
+
+
+def install(host, directory):
+    """Replaces the programs. The host's own mounts hide some paths, so they travel through its home directory."""
+    for name in ("sanctum", "sanctumd"):
+        shutil.copy(directory / name, host.home / name)
+        host.check(f"umount -l /usr/bin/{name}; mv {name} {name}.$$ && mount --bind {name}.$$ /usr/bin/{name}")
+    host.check("systemctl try-restart sanctum-san sanctum-node")
+
+
+@pytest.mark.timeout(900)
+def test_long_the_pool_host_saves_the_vms_of_an_older_node(site):
+    if not (previous := os.environ.get("SANCTUM_PREVIOUS")):
+        pytest.skip("SANCTUM_PREVIOUS is not set")
+    new, old = site.host("node1"), site.host("node2")
+    for host in (new, old):
+        install(host, Path(previous))
+    for host, number in ((new, 11), (old, 12)):
+        host.check(f"sanctum setup --non-interactive --role node --listen 10.0.2.{number} && systemctl start sanctum-node")
+    # That release refuses a SAN with the name of a node.
+    new.check("hostname san1 && install -d -o sanctum-san /srv/pool")
+    addresses = "--portal 10.0.2.11:3260 --listen 10.0.2.11:7261 --console 127.0.0.1:7261"
+    new.check(f"runuser -u sanctum-san -- sanctumd init --data-dir /var/lib/sanctum/san {addresses}")
+    new.check("systemctl start sanctum-san && hostname node1")
+    new.check("sanctum --socket /run/sanctum/san/api.sock pool create main --path /srv/pool")
+    join, pool = (
+        query(new, f"--socket /run/sanctum/{role}/api.sock host token --for {purpose}")["token"]
+        for role, purpose in (("node", "join"), ("san", "pool"))
+    )
+    # The older node has the only vote, so it leads.
+    old.check(f"sanctum cluster create --name office --address 10.0.1.100/24 --yes --node {join}")
+    old.check(f"sanctum cluster pool add main --san {pool}")
+    install(new, programs.directory())
+    wait.until("both nodes run VMs", lambda: all("machines" in one and one["state"] == "up" for one in query(old, "cluster status")["nodes"]), 120, 1)
+    create_vms(old)
+
+    shut_down(new)
+    assert count_saved(new) == 2
+    old.check("sanctum vm stop web")
+    new.check("systemctl start sanctum-san sanctum-node")
+    expect_only_mail_to_resume(new)

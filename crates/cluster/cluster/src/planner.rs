@@ -5,6 +5,7 @@
 //! refused together, and the next round decides anew. It is asked after every change and at times, and has
 //! no memory: whatever it has not done yet follows from the state.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Cause, Command, Next};
@@ -42,7 +43,7 @@ pub struct Contact {
 #[must_use]
 pub fn plan(state: &State, seen: &Seen) -> Vec<Command> {
     let mut draft = Draft {
-        state: state.clone(),
+        state: Cow::Borrowed(state),
         seen,
         commands: Vec::new(),
         bytes: 0,
@@ -80,7 +81,8 @@ fn by_priority(state: &State) -> Vec<String> {
 }
 
 struct Draft<'a> {
-    state: State,
+    /// Copied at the first decision. Most plans have none.
+    state: Cow<'a, State>,
     seen: &'a Seen,
     commands: Vec<Command>,
     /// What they take as JSON.
@@ -97,7 +99,7 @@ struct Draft<'a> {
 impl Draft<'_> {
     /// Decides something; whether it makes sense.
     fn decide(&mut self, command: Command) -> bool {
-        let fits = self.state.apply(self.seen.now, &command).is_ok();
+        let fits = self.state.to_mut().apply(self.seen.now, &command).is_ok();
         if fits {
             if let Command::Place { name, node, .. } | Command::Depart { name, to: node, .. } =
                 &command
@@ -230,8 +232,10 @@ impl Draft<'_> {
         let standing = &self.state.roles[name];
         let must_stop = self.state.must_stop(name);
         let blocks_drain = self.is_drained(here) && standing.moving.is_none();
+        let is_due = (self.state.stopped || self.state.plans_san_shutdowns())
+            && !self.stop_later.contains(name);
         let name = name.to_owned();
-        if standing.role.wish == Wish::Offline || must_stop && !self.stop_later.contains(&name) {
+        if standing.role.wish == Wish::Offline || must_stop && is_due {
             let cause = Cause::Offline;
             self.decide(Command::Stop { name, epoch, cause });
         } else if blocks_drain && !must_stop && !standing.homeless {

@@ -42,17 +42,26 @@ async fn drain(inner: &Inner, node: NodeId) {
         }
         if inner.member.voter().read().await.is_ok() {
             last_quorum = now;
-            if inner.look(is_transferring) {
+            let (announce, state) = inner.look(|state| {
+                (
+                    state.announce_san_shutdown(node),
+                    state.with_san_shutdown(node),
+                )
+            });
+            if is_transferring(&state) {
                 last_transfer = now;
             }
-            let (is_busy, is_here) =
-                inner.look(|state| progress(state, node, now - began < limits::SHUTDOWN_IDLE_TIME));
+            let is_early = now - began < limits::SHUTDOWN_IDLE_TIME;
+            let (is_busy, is_here) = progress(&state, node, is_early);
             if is_busy {
                 last_move = now;
             }
             let gives_up = now - last_move >= limits::SHUTDOWN_IDLE_TIME
                 || now - last_transfer >= limits::SHUTDOWN_MOVE_TIME;
-            let commands = inner.look(|state| next(state, node, gives_up));
+            let mut commands = Vec::from_iter(state.stop_for_san_shutdown(node, !is_early));
+            if !(is_early && state.drain_breaks_stop_order(node)) {
+                commands.extend(next(&state, node, announce, gives_up));
+            }
             if commands.is_empty() && !is_here && (gives_up || !holds_the_vote(inner)) {
                 // Another node that shuts down needs this vote to learn that its roles have stopped.
                 sleep(limits::SHUTDOWN_LINGER).await;
@@ -130,12 +139,12 @@ fn holds_the_vote(inner: &Inner) -> bool {
     voters.len() == 1 && inner.look(|state| cluster::voters(state, &voters)) != voters
 }
 
-fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
+fn next(state: &State, node: NodeId, announce: Option<Command>, gives_up: bool) -> Vec<Command> {
     let drain = Command::WishNode {
         node,
         wish: NodeWish::Drained,
     };
-    if let Some(announce) = state.announce_san_shutdown(node) {
+    if let Some(announce) = announce {
         let detail = "the host is shutting down; roles that need its SAN stop until it is back";
         let note = Note::new(Code::Changed, &state.node_name(node), detail);
         return vec![Command::each([announce, drain, Command::Note { note }])];
@@ -191,5 +200,22 @@ pub(crate) async fn resume(inner: Arc<Inner>, node: NodeId) {
         && let Err(error) = inner.home.set_wish_after_boot(None)
     {
         tracing::warn!(%error, "cannot clear the resume marker; this node will also be resumed after its next start");
+    }
+    start_stopped_roles(&inner, node).await;
+}
+
+/// Starts the roles that this node had to stop itself, because the leader might not have.
+async fn start_stopped_roles(inner: &Inner, node: NodeId) {
+    // Read once: the marks of the next shutdown are for the next boot.
+    let mut marks = inner.look(|state| state.san_shutdown_marks(node));
+    while !marks.is_empty() {
+        let start = inner.look(|state| state.start_after_san_shutdown(&mut marks));
+        if let Some(start) = start
+            && inner.member.ask(start).await.is_ok()
+            && inner.member.voter().read().await.is_ok()
+        {
+            continue;
+        }
+        sleep(limits::TEND).await;
     }
 }

@@ -3,6 +3,8 @@
 //! The list of such hosts is a shared record, so that this works before `cluster upgrade`. Earlier releases store the record
 //! and ignore it. So it may guide the planner, but never how a command is applied.
 
+mod fallback;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::State;
@@ -21,7 +23,10 @@ impl State {
     /// The node whose shutdown has left a role without one of its disks.
     #[must_use]
     pub fn awaited_san_host(&self, role: &str) -> Option<&Node> {
-        let hosts = self.stopped_san_hosts();
+        self.awaited_among(&self.stopped_san_hosts(), role)
+    }
+
+    fn awaited_among(&self, hosts: &Shutdowns, role: &str) -> Option<&Node> {
         hosts.first_key_value()?;
         let serves = |id: &NodeId, san: &str| {
             self.nodes
@@ -53,16 +58,17 @@ impl State {
     /// The command that announces the shutdown of a node's SAN, if one is needed. The same commit must drain the node.
     #[must_use]
     pub fn announce_san_shutdown(&self, id: NodeId) -> Option<Command> {
+        self.add_san_host(id)
+            .filter(|_| self.settings.feature_level >= crate::UNATTENDED)
+    }
+
+    fn add_san_host(&self, id: NodeId) -> Option<Command> {
         let node = self.nodes.get(&id)?;
         let mut sans = self.disks.values().flat_map(|disk| disk.sans());
         let has_san = sans.any(|san| self.shares_host(node, san));
-        // A leader of an earlier release would keep the roles running, and the shutdown would wait for them.
-        let is_current = |it: &Node| it.life == Life::Down || it.feature_level >= crate::SITES;
-        let is_supported =
-            self.settings.feature_level >= crate::UNATTENDED && self.nodes.values().all(is_current);
         let down = self.nodes.iter().filter(|(_, it)| it.life == Life::Down);
         self.change_san_hosts(|hosts| {
-            if has_san && is_supported {
+            if has_san {
                 hosts
                     .entry(id)
                     .or_insert_with(|| down.map(|(id, _)| *id).collect());

@@ -133,3 +133,98 @@ fn every_save_waits_for_the_end_of_post_copy() {
         assert_eq!(owner(&state), None, "{cause}");
     }
 }
+
+/// Clusters whose planner does not handle the shutdown of the second node's SAN.
+fn older_clusters() -> [State; 2] {
+    let (mut low, mut mixed) = (served_by(&[B]), served_by(&[B]));
+    low.settings.feature_level = crate::MOVES;
+    mixed.settings.feature_level = crate::SITES - 1;
+    mixed.nodes.get_mut(&A).unwrap().feature_level = crate::SITES - 1;
+    [low, mixed]
+}
+
+/// Applies the stops of the second node. Returns whether there were any.
+fn request_stops(state: &mut State) -> bool {
+    let stop = state.with_san_shutdown(B).stop_for_san_shutdown(B, false);
+    stop.map(|stop| state.apply(1, &stop).unwrap()).is_some()
+}
+
+fn restart(state: &State) -> Option<Command> {
+    state.start_after_san_shutdown(&mut state.san_shutdown_marks(B))
+}
+
+#[test]
+fn in_an_older_cluster_the_host_saves_and_starts_the_vm_itself() {
+    assert!(!request_stops(&mut served_by(&[B])));
+    for mut state in older_clusters() {
+        let unrelated = testing::service(&mut state, "files", 9);
+        testing::add(&mut state, "files", unrelated);
+        assert!(request_stops(&mut state));
+        assert!(state.with_san_shutdown(B).is_stopping());
+        set_wish(&mut state, B, NodeWish::Drained);
+        settle(&mut state, &[2]);
+        assert_eq!((owner(&state), state.roles["mail"].kept), (None, Some(A)));
+        assert!(!request_stops(&mut state));
+        assert_eq!(restart(&state), None);
+
+        settle(&mut state, &[]);
+        let start = restart(&state).unwrap();
+        state.apply(2, &start).unwrap();
+        settle(&mut state, &[]);
+        assert_eq!(owner(&state), Some(A));
+        assert_eq!(restart(&state), None);
+    }
+}
+
+#[test]
+fn in_an_older_cluster_an_administrators_stop_outlasts_the_boot() {
+    for mut state in older_clusters() {
+        request_stops(&mut state);
+        settle(&mut state, &[]);
+        let late = restart(&state).unwrap();
+        let (name, wish) = ("mail".to_owned(), Wish::Offline);
+        state.apply(2, &Command::WishRole { name, wish }).unwrap();
+        assert_eq!(restart(&state), None);
+        state.apply(3, &late).unwrap_err();
+    }
+}
+
+#[test]
+fn in_an_older_cluster_a_stop_waits_for_post_copy() {
+    for mut state in older_clusters() {
+        state.roles.get_mut("mail").unwrap().follows_from = Some(B);
+        assert!(!request_stops(&mut state));
+        assert!(state.with_san_shutdown(B).is_stopping());
+    }
+}
+
+#[test]
+fn in_an_older_cluster_roles_stop_in_order_and_start_together() {
+    for mut state in older_clusters() {
+        let mut app = state.roles["mail"].clone();
+        app.role.after = ["mail".to_owned()].into();
+        state.roles.insert("app".to_owned(), app);
+        assert!(request_stops(&mut state));
+        assert!(state.roles["mail"].runs());
+        assert!(state.with_san_shutdown(B).drain_breaks_stop_order(B));
+        settle(&mut state, &[]);
+        assert!(request_stops(&mut state));
+        settle(&mut state, &[]);
+        state.apply(2, &restart(&state).unwrap()).unwrap();
+        assert!(state.roles.values().all(|it| it.role.wish == Wish::Online));
+    }
+}
+
+#[test]
+fn in_an_older_cluster_the_last_node_saves_a_vm_with_a_pending_change() {
+    for mut state in older_clusters() {
+        let mail = state.roles.get_mut("mail").unwrap();
+        mail.next = Some(mail.role.resources.clone());
+        set_wish(&mut state, A, NodeWish::Drained);
+        assert!(!request_stops(&mut state));
+        set_wish(&mut state, B, NodeWish::Drained);
+        assert!(request_stops(&mut state));
+        settle(&mut state, &[]);
+        assert_eq!((owner(&state), state.roles["mail"].kept), (None, Some(A)));
+    }
+}
