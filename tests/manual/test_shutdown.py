@@ -126,6 +126,11 @@ def test_long_the_pool_host_saves_the_vms_of_an_older_node(site):
 
     shut_down(new)
     assert count_saved(new) == 2
+    # A shutdown right after the boot must not leave the VMs starting.
+    new.check("systemctl start sanctum-san sanctum-node")
+    shut_down(new)
+    assert count_saved(new) == 2
+    assert [query(old, f"vm show {name}")["state"] for name in VMS] == ["offline"] * 2
     old.check("sanctum vm stop web")
     new.check("systemctl start sanctum-san sanctum-node")
     expect_only_mail_to_resume(new)

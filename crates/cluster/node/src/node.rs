@@ -113,6 +113,8 @@ pub(crate) struct Inner {
     pub(crate) keyring: Keyring,
     pub(crate) net: Net,
     pub(crate) heart: Mutex<Option<Arc<Heart>>>,
+    /// Whether the drain for a shutdown has begun. Locked while the previous shutdown is being undone.
+    pub(crate) shutting_down: tokio::sync::Mutex<bool>,
     /// How the machines of this node move that leave it now, by their roles.
     pub(crate) progress: Mutex<BTreeMap<String, Progress>>,
     /// What other nodes have asked its machines.
@@ -328,6 +330,7 @@ impl Node {
             keyring,
             net: net.clone(),
             heart: Mutex::default(),
+            shutting_down: false.into(),
             progress: Mutex::default(),
             asked: Once::default(),
             capacity: Mutex::default(),

@@ -25,6 +25,7 @@ impl Node {
 }
 
 async fn drain(inner: &Inner, node: NodeId) {
+    *inner.shutting_down.lock().await = true;
     let before = inner.look(|state| wish(state, node));
     if let Some(before) = before.filter(|wish| *wish != NodeWish::Drained)
         && let Err(error) = inner.home.set_wish_after_boot(Some(before))
@@ -180,8 +181,12 @@ fn next(state: &State, node: NodeId, announce: Option<Command>, gives_up: bool) 
 /// After a shutdown, lets the node take roles again and starts the roles that need its SAN.
 pub(crate) async fn resume(inner: Arc<Inner>, node: NodeId) {
     let before = inner.home.wish_after_boot();
-    loop {
+    let guard = loop {
         if inner.member.voter().read().await.is_ok() {
+            let guard = inner.shutting_down.lock().await;
+            if *guard {
+                return;
+            }
             let commands: Vec<_> = inner.look(|state| {
                 let before = before.filter(|_| wish(state, node) == Some(NodeWish::Drained));
                 let resume = before.map(|wish| Command::WishNode { node, wish });
@@ -190,32 +195,38 @@ pub(crate) async fn resume(inner: Arc<Inner>, node: NodeId) {
                     .chain(state.announce_san_start(node))
                     .collect()
             });
-            if commands.is_empty() || inner.member.ask(Command::each(commands)).await.is_ok() {
-                break;
+            if commands.is_empty() || commit(&inner, Command::each(commands)).await {
+                break guard;
             }
         }
         sleep(limits::SHUTDOWN_POLL).await;
-    }
+    };
     if before.is_some()
         && let Err(error) = inner.home.set_wish_after_boot(None)
     {
         tracing::warn!(%error, "cannot clear the resume marker; this node will also be resumed after its next start");
     }
+    drop(guard);
     start_stopped_roles(&inner, node).await;
 }
 
 /// Starts the roles that this node had to stop itself, because the leader might not have.
 async fn start_stopped_roles(inner: &Inner, node: NodeId) {
-    // Read once: the marks of the next shutdown are for the next boot.
     let mut marks = inner.look(|state| state.san_shutdown_marks(node));
     while !marks.is_empty() {
         let start = inner.look(|state| state.start_after_san_shutdown(&mut marks));
-        if let Some(start) = start
-            && inner.member.ask(start).await.is_ok()
-            && inner.member.voter().read().await.is_ok()
-        {
-            continue;
+        if let Some(start) = start {
+            let guard = inner.shutting_down.lock().await;
+            if *guard {
+                return;
+            }
+            commit(inner, start).await;
         }
         sleep(limits::TEND).await;
     }
+}
+
+/// Whether the command has succeeded and this node's database shows it.
+async fn commit(inner: &Inner, command: Command) -> bool {
+    inner.member.ask(command).await.is_ok() && inner.member.voter().read().await.is_ok()
 }

@@ -3,7 +3,7 @@
 use super::endings::{keeping, owner};
 use super::places::{seen, settle};
 use crate::command::Command;
-use crate::model::{Helper, NodeId, NodeWish, Wish};
+use crate::model::{Helper, NodeId, NodeWish, Order, Wish};
 use crate::planner::plan;
 use crate::state::State;
 use crate::testing;
@@ -149,6 +149,16 @@ fn request_stops(state: &mut State) -> bool {
     stop.map(|stop| state.apply(1, &stop).unwrap()).is_some()
 }
 
+fn finish_stops(state: &mut State) {
+    for (name, standing) in state.roles.clone() {
+        if let Some(at) = standing.at.filter(|at| at.order == Order::Stop) {
+            let epoch = at.epoch;
+            state.apply(1, &Command::Ended { name, epoch }).unwrap();
+        }
+    }
+    settle(state, &[]);
+}
+
 fn restart(state: &State) -> Option<Command> {
     state.start_after_san_shutdown(&mut state.san_shutdown_marks(B))
 }
@@ -180,7 +190,7 @@ fn in_an_older_cluster_the_host_saves_and_starts_the_vm_itself() {
 fn in_an_older_cluster_an_administrators_stop_outlasts_the_boot() {
     for mut state in older_clusters() {
         request_stops(&mut state);
-        settle(&mut state, &[]);
+        finish_stops(&mut state);
         let late = restart(&state).unwrap();
         let (name, wish) = ("mail".to_owned(), Wish::Offline);
         state.apply(2, &Command::WishRole { name, wish }).unwrap();
@@ -207,9 +217,9 @@ fn in_an_older_cluster_roles_stop_in_order_and_start_together() {
         assert!(request_stops(&mut state));
         assert!(state.roles["mail"].runs());
         assert!(state.with_san_shutdown(B).drain_breaks_stop_order(B));
-        settle(&mut state, &[]);
+        finish_stops(&mut state);
         assert!(request_stops(&mut state));
-        settle(&mut state, &[]);
+        finish_stops(&mut state);
         state.apply(2, &restart(&state).unwrap()).unwrap();
         assert!(state.roles.values().all(|it| it.role.wish == Wish::Online));
     }
@@ -224,7 +234,19 @@ fn in_an_older_cluster_the_last_node_saves_a_vm_with_a_pending_change() {
         assert!(!request_stops(&mut state));
         set_wish(&mut state, B, NodeWish::Drained);
         assert!(request_stops(&mut state));
-        settle(&mut state, &[]);
+        finish_stops(&mut state);
         assert_eq!((owner(&state), state.roles["mail"].kept), (None, Some(A)));
     }
+}
+
+#[test]
+fn an_older_cluster_that_was_stopped_meanwhile_stays_stopped_and_wants_the_vm() {
+    let [_, mut state] = older_clusters();
+    request_stops(&mut state);
+    finish_stops(&mut state);
+    state.stopped = true;
+    state.apply(2, &restart(&state).unwrap()).unwrap();
+    settle(&mut state, &[]);
+    assert!(state.stopped && owner(&state).is_none());
+    assert_eq!(state.roles["mail"].role.wish, Wish::Online);
 }

@@ -146,6 +146,7 @@ impl State {
             .filter(|(_, it)| it.life == Life::Down && it.wish == NodeWish::Drained);
         hosts.extend(off.map(|(id, _)| (*id, BTreeSet::new())));
         let mut trial = self.clone();
+        trial.stopped = false;
         let starts = marks
             .keys()
             .filter(|name| !self.in_maintenance(name) && self.awaited_among(&hosts, name).is_none())
@@ -154,7 +155,15 @@ impl State {
                 wish: Wish::Online,
             })
             .filter(|start| trial.apply(0, start).is_ok());
-        self.unless_changed(starts.take(limits::EACH_MAX).collect())
+        let mut commands = Vec::from_iter(starts.take(limits::EACH_MAX - 2));
+        if self.stopped && !commands.is_empty() {
+            // A stopped cluster refuses start requests, but `cluster start` must wait for these roles too.
+            commands.insert(0, Command::WishCluster { wish: Wish::Online });
+            commands.push(Command::WishCluster {
+                wish: Wish::Offline,
+            });
+        }
+        self.unless_changed(commands)
     }
 
     /// One commit that cannot undo what an administrator requests at the same time.
