@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Time between evaluations, and between requests to each other host of the cluster. See also [`PEERS_PER_INTERVAL`].
+/// Time between evaluations, and between requests to each other host of the cluster.
 pub const INTERVAL: Duration = Duration::from_secs(2);
 /// Time after a start until alerts and other hosts rely on the results.
 pub const WARM_UP: Duration = Duration::from_secs(15);
@@ -72,10 +72,6 @@ pub const TREND_SAVE: Duration = Duration::from_secs(600);
 /// File systems with a trend.
 pub const TRENDS_MAX: usize = 1024;
 
-/// Other hosts that a node polls in each [`INTERVAL`]. With more hosts, it polls each less often.
-pub const PEERS_PER_INTERVAL: usize = 8;
-/// The longest pause between two polls of a host, in [`INTERVAL`]s.
-pub const PEER_INTERVALS_MAX: u32 = 4;
 /// Timeout of a request to another host.
 pub const PEER_TIME: Duration = Duration::from_secs(4);
 /// Response time beyond which a request also tries the next network, and is too slow to compare clocks.

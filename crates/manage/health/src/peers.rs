@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::health::{FileSystemSpace, HealthCheck, HealthMute, HealthStatus};
 use cluster::State;
@@ -65,13 +64,6 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    fn is_suspect(&self) -> bool {
-        self.error.is_some()
-            || !self.report.complete
-            || !self.report.lost_portals.is_empty()
-            || u128::from(self.offset.unsigned_abs()) > limits::PEER_SLOW.as_millis()
-    }
-
     /// Why a node cannot manage this host.
     pub(crate) fn obstacle(&self, is_node: bool) -> Option<String> {
         match &self.error {
@@ -89,7 +81,6 @@ pub(crate) struct Probes {
     /// By name, cluster and place.
     hosts: BTreeMap<(String, String, String), watch::Receiver<Peer>>,
     portals: BTreeMap<SocketAddr, watch::Receiver<bool>>,
-    host_count: Arc<AtomicUsize>,
 }
 
 impl Probes {
@@ -98,8 +89,6 @@ impl Probes {
         let mut old = std::mem::take(self);
         let Some(node) = node else { return };
         let (hosts, portals) = node.member().voter().look(targets);
-        self.host_count = old.host_count;
-        self.host_count.store(hosts.len(), Ordering::Relaxed);
         for (name, place) in hosts
             .into_iter()
             .filter(|(_, place)| place.host != trust.fingerprint())
@@ -107,13 +96,7 @@ impl Probes {
             let key = (name, node.cluster().to_owned(), place.to_string());
             let probe = old.hosts.remove(&key).unwrap_or_else(|| {
                 let (sender, receiver) = watch::channel(Peer::default());
-                boxed::spawn(poll_host(
-                    trust.clone(),
-                    key.1.clone(),
-                    place,
-                    sender,
-                    Arc::clone(&self.host_count),
-                ));
+                boxed::spawn(poll_host(trust.clone(), key.1.clone(), place, sender));
                 receiver
             });
             self.hosts.insert(key, probe);
@@ -170,13 +153,7 @@ fn targets(state: &State) -> (Vec<(String, Place)>, BTreeSet<SocketAddr>) {
     (hosts.collect(), portals.copied().collect())
 }
 
-async fn poll_host(
-    trust: Trust,
-    cluster: String,
-    place: Place,
-    peer: watch::Sender<Peer>,
-    host_count: Arc<AtomicUsize>,
-) {
+async fn poll_host(trust: Trust, cluster: String, place: Place, peer: watch::Sender<Peer>) {
     // Consensus must not share connections that this runtime drives.
     let links = Links::new(trust, cluster, limits::PEER_SLOW);
     while !peer.is_closed() {
@@ -208,16 +185,6 @@ async fn poll_host(
             Err(CallError::Refused { status: 404, .. }) => *peer = Peer::default(),
             Err(error) => peer.error = Some(error.to_string()),
         });
-        let intervals = host_count
-            .load(Ordering::Relaxed)
-            .div_ceil(limits::PEERS_PER_INTERVAL);
-        let intervals = u32::try_from(intervals).unwrap_or(u32::MAX);
-        // One bad sample must not last long enough to raise a check.
-        let most = if peer.borrow().is_suspect() {
-            1
-        } else {
-            limits::PEER_INTERVALS_MAX
-        };
-        sleep(limits::INTERVAL * intervals.clamp(1, most)).await;
+        sleep(limits::INTERVAL).await;
     }
 }
