@@ -239,6 +239,9 @@ fn gateway_upgrade(root: &Path) -> Vec<Figure> {
         measured("an upgrade of a cluster and its SAN", || {
             upgrade(&["vms", "-k", "every_mix_of_releases"])
         }),
+        measured("the shutdown of a SAN's host beside an older node", || {
+            upgrade(&["manual", "-k", "of_an_older_node"])
+        }),
     ]
 }
 
