@@ -237,7 +237,7 @@ fn gateway_upgrade(root: &Path) -> Vec<Figure> {
             upgrade(&["ceph", "-k", "an_upgrade_keeps"])
         }),
         measured("an upgrade of a cluster and its SAN", || {
-            upgrade(&["vms", "-k", "every_mix_of_releases"])
+            upgrade(&["vms", "-k", "every_mix_of_releases or on_both_releases"])
         }),
         measured("the shutdown of a SAN's host beside an older node", || {
             upgrade(&["manual", "-k", "of_an_older_node"])
