@@ -268,11 +268,21 @@ impl ClusterHost {
         made.map_err(Error::MakeToken)
     }
 
+    /// Puts the tasks, timers and sockets of a starting node on the cluster's runtime. On the caller's runtime, slow API
+    /// requests would delay heartbeats and leases.
+    fn start<F: Future>(&self, starting: F) -> impl Future<Output = F::Output> {
+        let mut starting = Box::pin(starting);
+        std::future::poll_fn(move |context| {
+            let _entered = self.0.runtime.enter();
+            starting.as_mut().poll(context)
+        })
+    }
+
     /// Makes this host the first node of a cluster.
     #[boxed::future]
     pub async fn found(&self, new: &node::node::NewCluster) -> Result<Node, NodeError> {
         let _changing = self.0.changing.lock().await;
-        let node = Node::found(self.options(), new).await?;
+        let node = self.start(Node::found(self.options(), new)).await?;
         self.keep(node.clone());
         Ok(node)
     }
@@ -280,7 +290,9 @@ impl ClusterHost {
     /// Makes this host the first node of a restored cluster.
     pub(crate) async fn restore(&self, backup: ClusterBackup) -> Result<Node, NodeError> {
         let _changing = self.0.changing.lock().await;
-        let node = Node::restore(self.options(), self.introduction(), backup).await?;
+        let node = self
+            .start(Node::restore(self.options(), self.introduction(), backup))
+            .await?;
         self.keep(node.clone());
         Ok(node)
     }
@@ -294,7 +306,7 @@ impl ClusterHost {
         if let Some(node) = before.filter(|node| node.id().is_none()) {
             self.end(node).await?;
         }
-        let node = Node::join(self.options(), invitation).await?;
+        let node = self.start(Node::join(self.options(), invitation)).await?;
         let voter = node.member().voter().id();
         self.keep(node);
         Ok(Joined { voter: voter.0 })
@@ -329,7 +341,7 @@ impl ClusterHost {
         if let Some(node) = node {
             node.stop().await;
         }
-        match Node::reform(self.options()).await {
+        match self.start(Node::reform(self.options())).await {
             Ok(node) => self.keep(node),
             Err(error) => {
                 self.look_after(None);

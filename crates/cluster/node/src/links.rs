@@ -16,6 +16,7 @@ use std::time::Duration;
 use consensus::{Member, SendError, Sending, Transport, VoterId};
 use parking_lot::Mutex;
 use reqwest::{StatusCode, Upgraded};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 use trust::{Expected, Fingerprint, Token, Trust};
@@ -180,6 +181,8 @@ struct Ways {
 #[derive(Clone)]
 pub struct Links {
     inner: Arc<Inner>,
+    /// The runtime that drives the connections, unless it is the caller's.
+    runtime: Option<Handle>,
 }
 
 struct Inner {
@@ -210,6 +213,12 @@ impl Links {
         Self::made(trust, Some(cluster), None, usual)
     }
 
+    /// Keeps the connections on the current runtime, so that a caller on a busy runtime cannot slow down other callers.
+    pub(crate) fn on_this_runtime(mut self) -> Self {
+        self.runtime = Some(Handle::current());
+        self
+    }
+
     /// To the host that has made a token.
     #[must_use]
     pub fn by_token(trust: Trust, token: &Token) -> Self {
@@ -236,6 +245,7 @@ impl Links {
         };
         Self {
             inner: Arc::new(inner),
+            runtime: None,
         }
     }
 
@@ -306,6 +316,7 @@ impl Links {
         });
         let (sender, mut outcomes) = mpsc::channel(limits::WAYS_MAX);
         let first = ways.best.load(Ordering::Relaxed);
+        let runtime = self.runtime.clone().unwrap_or_else(Handle::current);
         let mut started = 0;
         let mut running = 0;
         let mut last: Option<CallError> = None;
@@ -323,7 +334,7 @@ impl Links {
                     way: Arc::clone(way),
                     message: Arc::clone(&message),
                 };
-                copy.start(index, end, sender.clone());
+                copy.start(&runtime, index, end, sender.clone());
                 started += 1;
                 running += 1;
                 next = Instant::now() + self.inner.usual;
@@ -463,8 +474,8 @@ struct Copy {
 
 impl Copy {
     /// It goes on when another copy has answered: an exchange that is broken off costs its connection.
-    fn start(self, index: usize, end: Instant, sender: mpsc::Sender<Outcome>) {
-        boxed::spawn(async move {
+    fn start(self, runtime: &Handle, index: usize, end: Instant, sender: mpsc::Sender<Outcome>) {
+        boxed::spawn_on(runtime, async move {
             let outcome = self.send(end).await;
             let _ = sender.try_send((index, outcome));
         });

@@ -77,7 +77,7 @@ impl Member {
         sensitivity: cluster::model::Sensitivity,
     ) -> Result<Self, StartError> {
         let usual = Timing::of(sensitivity).beat;
-        let links = Links::new(trust, cluster.to_owned(), usual);
+        let links = Links::new(trust, cluster.to_owned(), usual).on_this_runtime();
         let options = Options {
             sensitivity: sensitivity.into(),
             ..Options::default()

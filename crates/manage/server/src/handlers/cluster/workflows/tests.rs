@@ -130,6 +130,20 @@ fn create_a_cluster() {
 }
 
 #[test]
+fn a_node_does_not_run_on_the_runtime_of_the_request_that_started_it() {
+    let runtime = || tokio::runtime::Runtime::new().unwrap();
+    let (cluster, flow) = (runtime(), Workflow::Create);
+    let site = cluster.block_on(flow.prepare());
+    let (app, _) = cluster.block_on(flow.boot(&site, Steps::default()));
+    let running = "blue with 1 node, stopped: false";
+    runtime().block_on(flow.start(&app)).unwrap();
+    assert_eq!(cluster.block_on(flow.observe(&app)), running);
+    runtime().block_on(app.cluster().force()).unwrap();
+    assert_eq!(cluster.block_on(flow.observe(&app)), running);
+    cluster.block_on(flow.stop(app));
+}
+
+#[test]
 fn destroy_a_cluster() {
     check(&Workflow::Destroy);
 }
