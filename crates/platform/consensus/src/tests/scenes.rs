@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, timing, within};
+use super::cluster::{Cluster, read, timing, within};
 use super::history::Seen;
 use super::simulate;
 use crate::limits::NEWS_PAUSE;
@@ -421,6 +421,36 @@ fn nonsense_is_refused_and_does_no_harm() {
             }
         }
         assert_eq!(voter.watch().borrow().failure, None);
+        cluster.settle().await.unwrap();
+    });
+}
+
+#[test]
+fn batched_reads_see_the_last_committed_write() {
+    simulate(30, async {
+        // The leader batches reads only with more than five voters.
+        let cluster = Cluster::new(7, false).await;
+        let leader = cluster.wait_for_leader().await;
+        for number in 0..10 {
+            assert_eq!(cluster.write(leader, number).await, Seen::Written(number));
+            let reads = Vec::from_iter((0..7).map(|host| {
+                let (voter, history) = (cluster.voter(host), cluster.history.clone());
+                boxed::spawn(async move { read(&voter, &history, true).await })
+            }));
+            for seen in reads {
+                assert_eq!(seen.await.unwrap(), Seen::Read(number + 1));
+            }
+        }
+        // A leader without quorum must not confirm a follower's read.
+        let mut ids = Vec::from_iter(cluster.hosts.iter().map(|host| host.id));
+        ids.rotate_left(leader);
+        let (minority, majority) = ids.split_at(2);
+        for id in minority {
+            cluster.network.isolate(*id, majority);
+        }
+        assert_eq!(cluster.read((leader + 1) % 7).await, Seen::Unknown);
+        cluster.network.heal();
+        assert_eq!(cluster.read(leader).await, Seen::Read(10));
         cluster.settle().await.unwrap();
     });
 }
