@@ -36,7 +36,14 @@ struct Way {
 
 impl Networks {
     /// Tells what has changed since the last call.
-    pub(crate) async fn tend(&mut self, inner: &Inner, own: NodeId, heart: &Heart, peers: &Peers) {
+    pub(crate) fn tend(
+        &mut self,
+        inner: &Inner,
+        own: NodeId,
+        heart: &Heart,
+        peers: &Peers,
+        interfaces: Option<&[Interface]>,
+    ) {
         self.ways.retain(|(node, ends), _| {
             let ways = peers.get(node);
             ways.is_some_and(|ways| ways.contains(ends))
@@ -47,9 +54,9 @@ impl Networks {
                 self.see(inner, own, node, heart);
             }
         }
-        if let Ok(interfaces) = inner.net.interfaces().await {
+        if let Some(interfaces) = interfaces {
             for address in &inner.options.listen {
-                self.see_own(&inner.options.name, address.ip(), &interfaces);
+                self.see_own(&inner.options.name, address.ip(), interfaces);
             }
         }
         self.news.drain(..).for_each(|note| inner.member.tell(note));

@@ -632,10 +632,9 @@ impl Inner {
         subnets
     }
 
-    pub(crate) async fn hello(&self) -> Hello {
-        let interfaces = self.net.interfaces().await;
+    pub(crate) fn hello(&self, interfaces: Option<&[Interface]>) -> Hello {
         let capacity = self.capacity.lock().clone();
-        let (bridges, subnets) = bridges(interfaces.as_deref().unwrap_or_default());
+        let (bridges, subnets) = bridges(interfaces.unwrap_or_default());
         Hello {
             addresses: self.options.listen.clone(),
             initiator: self.initiator(),
@@ -643,7 +642,7 @@ impl Inner {
             feature_level: FEATURE_LEVEL,
             pace: self.sensitivity,
             // Where they cannot be listed nothing is said of them.
-            capacity: capacity.filter(|_| interfaces.is_ok()).map(|capacity| {
+            capacity: capacity.filter(|_| interfaces.is_some()).map(|capacity| {
                 let capacity = Capacity {
                     bridges,
                     subnets,
@@ -651,7 +650,7 @@ impl Inner {
                 };
                 capacity.for_level(self.look(|state| state.settings.feature_level))
             }),
-            networks: self.among(&interfaces.unwrap_or_default()),
+            networks: self.among(interfaces.unwrap_or_default()),
         }
     }
 

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
-use tokio::time::{Duration, MissedTickBehavior};
+use tokio::time::{Duration, Instant, sleep_until};
 
 use crate::beat::{Beat, Ends, Key, PathSeen, Pulse};
 use crate::limits;
@@ -107,10 +107,11 @@ async fn run(
     beat: Duration,
 ) {
     let mut ears: BTreeMap<SocketAddr, Ear> = BTreeMap::new();
-    let mut timer = tokio::time::interval(beat);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut draw = crate::random_batches::<256>();
+    let mut next = Instant::now();
     loop {
-        timer.tick().await;
+        sleep_until(next).await;
+        next = Instant::now() + crate::until_shared_tick(beat);
         let addresses = own.borrow().clone();
         ears.retain(|address, _| addresses.contains(address));
         for address in addresses {
@@ -121,7 +122,7 @@ async fn run(
                 }
             }
         }
-        let beats = pulse.lock().beats(crate::now(), crate::random);
+        let beats = pulse.lock().beats(crate::now(), &mut draw);
         for beat in beats {
             if let Some(ear) = ears.get(&beat.source) {
                 // What cannot be sent is a beat that is not heard.

@@ -266,16 +266,12 @@ async fn lease(inner: Arc<Inner>, news: mpsc::Sender<News>, is_idle: bool) {
     if is_idle && crate::roster::report::is_superseded(&inner).await {
         return;
     }
-    let period = u64::try_from(inner.timing.renew.as_millis())
-        .unwrap_or(1)
-        .max(1);
     let mut next = crate::now();
     loop {
         sleep_until(next.into()).await;
         let asked = crate::now();
         // All nodes ask at the same time of day, so that one round of heartbeats confirms them all.
-        // Whatever the clock does, the pause is at most one period.
-        next = asked + Duration::from_millis(period - crate::clock() % period);
+        next = asked + crate::until_shared_tick(inner.timing.renew);
         if inner.member.voter().read().await.is_ok()
             && news.send(News::Confirmed(asked)).await.is_err()
         {
@@ -364,7 +360,9 @@ async fn introduce(inner: Arc<Inner>, node: NodeId) {
                 inner.stale.send_replace(true);
             }
         }
-        let hello = inner.hello().await;
+        let interfaces = inner.net.interfaces().await.ok();
+        networks.tend(&inner, node, &heart, &peers, interfaces.as_deref());
+        let hello = inner.hello(interfaces.as_deref());
         let news = inner.look(|state| {
             let Some(known) = state.nodes.get(&node) else {
                 return false;
@@ -383,7 +381,6 @@ async fn introduce(inner: Arc<Inner>, node: NodeId) {
             crate::addresses::announce(&inner, node, &hello).await;
             let _ = inner.member.ask(Command::Hello { node, hello }).await;
         }
-        networks.tend(&inner, node, &heart, &peers).await;
     }
 }
 

@@ -37,7 +37,7 @@ pub struct Sources {
     pub admin: Admin,
     /// This host's part in clusters.
     pub host: ClusterHost,
-    /// The status of a member's cluster, as the API reports it.
+    /// The status of a member's cluster, as the API reports it. Stopped roles may be omitted.
     pub view: Box<dyn Fn(&Member) -> ClusterView + Send + Sync>,
     /// The state of snapshots, backups and schedules, from memory.
     pub protection: Box<dyn Fn() -> Protection + Send + Sync>,

@@ -185,6 +185,6 @@ async fn poll_host(trust: Trust, cluster: String, place: Place, peer: watch::Sen
             Err(CallError::Refused { status: 404, .. }) => *peer = Peer::default(),
             Err(error) => peer.error = Some(error.to_string()),
         });
-        sleep(limits::INTERVAL).await;
+        sleep(node::until_shared_tick(limits::INTERVAL)).await;
     }
 }

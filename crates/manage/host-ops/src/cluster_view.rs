@@ -25,30 +25,33 @@ const EVENTS_SHOWN: usize = 10;
 
 /// The cluster as a node sees it.
 pub fn of_node(ops: &HostOps, node: &Node) -> ClusterView {
-    let own = node.id();
-    let paths = |id| {
-        if Some(id) == own {
-            Vec::new()
-        } else {
-            node.paths(id)
-        }
-    };
     ClusterView {
         freeze_timeout: node.has_records().then(|| node.freeze_timeout()),
-        ..of_member(ops, node.member(), &paths)
+        ..of_member(ops, node.member(), Some(node), true)
     }
 }
 
 /// The cluster as a witness sees it: without networks, because it has no heartbeats.
 pub fn of_witness(ops: &HostOps, member: &Member) -> ClusterView {
-    of_member(ops, member, &|_| Vec::new())
+    of_member(ops, member, None, true)
+}
+
+/// The view for the health checks. It omits the roles that a user has stopped, which no check reports.
+pub fn for_health(ops: &HostOps, member: &Member) -> ClusterView {
+    of_member(ops, member, ops.cluster().node().as_ref(), false)
 }
 
 fn of_member(
     ops: &HostOps,
     member: &Member,
-    paths: &dyn Fn(NodeId) -> Vec<PathSeen>,
+    node: Option<&Node>,
+    with_stopped_roles: bool,
 ) -> ClusterView {
+    let own = node.and_then(Node::id);
+    let paths = |id| match node {
+        Some(node) if Some(id) != own => node.paths(id),
+        _ => Vec::new(),
+    };
     let seen = member.voter().watch().borrow().clone();
     let members = member.voter().members();
     member.voter().look(|state| {
@@ -63,6 +66,11 @@ fn of_member(
             }),
         };
         let (free, obstacles) = (state.free_memory(), state.obstacle_finder());
+        let is_stopped = |name: &str, role: &Standing| {
+            role.at.is_none()
+                && !state.in_maintenance(name)
+                && nowhere(state, name, role, &|_| String::new()).1.is_none()
+        };
         let events = state.events.iter();
         let shown = state.events.len().saturating_sub(EVENTS_SHOWN);
         ClusterView {
@@ -91,11 +99,12 @@ fn of_member(
                 .iter()
                 .map(|(id, node)| node_view(state, *id, node, free.get(id)))
                 .collect(),
-            networks: networks(state, paths),
+            networks: networks(state, &paths),
             disks: disks(state),
             roles: state
                 .roles
                 .iter()
+                .filter(|(name, role)| with_stopped_roles || !is_stopped(name, role))
                 .map(|(name, role)| role_view(state, name, role, &obstacles))
                 .collect(),
             moves: state.settings.moves,

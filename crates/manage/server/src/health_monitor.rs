@@ -31,10 +31,7 @@ pub async fn follow_health(app: App) {
                 .concat()
             }
         }),
-        view: Box::new(move |member| match app.cluster().node() {
-            Some(node) => cluster_view::of_node(&app, &node),
-            None => cluster_view::of_witness(&app, member),
-        }),
+        view: Box::new(move |member| cluster_view::for_health(&app, member)),
     };
     health::follow(monitor, sources).await;
 }

@@ -1,6 +1,6 @@
 //! Compares the cluster's disks with the volumes on the SANs, and runs the cleanup.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::cluster_pools::{ClusterPool, PoolDisk, PoolDiskState};
 use api::health::HealthStatus::{Critical, Warning};
@@ -73,12 +73,14 @@ pub(crate) async fn view(node: &Node, name: &str) -> Result<ClusterPool> {
 
 /// `before` is from before the request, so that a disk that was just created or deleted is not reported.
 fn merge(view: &mut ClusterPool, before: &[PoolDisk], status: Status) {
-    let earlier = |id: &str| {
-        before
-            .iter()
-            .find(|disk| disk.id == id)
-            .map(|disk| disk.state)
-    };
+    let (mut states, mut positions) = (BTreeMap::new(), BTreeMap::new());
+    for disk in before {
+        states.entry(disk.id.as_str()).or_insert(disk.state);
+    }
+    for (at, disk) in view.disks.iter().enumerate() {
+        positions.entry(disk.id.clone()).or_insert(at);
+    }
+    let earlier = |id: &str| states.get(id).copied();
     let served = status.volumes.iter().filter(|volume| volume.served);
     let present = BTreeSet::from_iter(served.map(|volume| &volume.id));
     for disk in &mut view.disks {
@@ -90,7 +92,10 @@ fn merge(view: &mut ClusterPool, before: &[PoolDisk], status: Status) {
         }
     }
     for volume in status.volumes {
-        if let Some(disk) = view.disks.iter_mut().find(|disk| disk.id == volume.id) {
+        if let Some(disk) = positions
+            .get(&volume.id)
+            .and_then(|at| view.disks.get_mut(*at))
+        {
             (disk.size, disk.allocated) = (volume.size, volume.allocated);
             if matches!(
                 disk.state,
