@@ -58,8 +58,33 @@ def test_settings_and_events(context: Context) -> None:
         window.press("Export")
         name, text = _saved(window, "Download")
         expect(name.endswith(".toml") and 'name = "portal0"' in text, f"{name}: {text}")
+        _restore_with_secrets(window, there)
         _events(window)
         expect_equal(window.unforeseen("/settings/diff", "/settings/apply"), [], "what the page complained of")
+
+
+def _restore_with_secrets(window: Window, there: Site) -> None:
+    there.here("chap", "create", "mail1", "--generate")
+    window.press("Export")
+    window.type("Passphrase", PASSWORD)
+    name, text = _saved(window, "Download")
+    there.here("chap", "delete", "mail1")
+    window.press("Import")
+    saved = text.replace("\n", "\r\n").encode("utf-8-sig")
+    window.page.locator("input[type=file]").set_input_files({"name": name, "mimeType": "text/plain", "buffer": saved})
+    window.press("Compare")
+    window.sees("passphrase", within=".pf-v6-c-alert.pf-m-danger")
+    window.type("Passphrase", PASSWORD)
+    window.press("Compare")
+    window.sees("Secrets that are created or replaced")
+    expect("mail1" not in there.here("chap", "list"), "the comparison changes nothing")
+    expect(window.named("Replace settings").is_disabled(), "a double click on Compare cannot apply the file")
+    window.press("Go back to compare again")
+    window.press("Compare")
+    window.page.get_by_label("I have reviewed the changes").check()
+    window.press("Replace settings")
+    window.sees("Settings imported")
+    expect("mail1" in there.here("chap", "list"), "the account is back")
 
 
 def _two_at_once(window: Window, there: Site) -> None:

@@ -10,6 +10,7 @@ import { TextField } from "../parts/fields";
 import { Listing } from "../parts/listing";
 import { save } from "../parts/save";
 import { useMay } from "../parts/session";
+import { SettingsImport } from "../parts/settings-import";
 import { Answered, Trouble } from "../parts/trouble";
 import { View } from "../parts/view";
 import { moment } from "../parts/words";
@@ -20,6 +21,7 @@ const documentOf = (settings: Schemas["SettingsShown"]) => settings.standard_tex
 export default function Settings() {
   const [tab, setTab] = useState<string | number>("now");
   const [exporting, setExporting] = useState(false);
+  const [importing, setImporting] = useState(false);
   const administrator = useMay("administrator");
   const settings = api.useQuery("get", "/api/v1/settings");
   return (
@@ -28,9 +30,14 @@ export default function Settings() {
       about="The configuration of this host as a TOML document. Secrets are stored separately."
       actions={
         administrator && (
-          <Button variant="secondary" onClick={() => setExporting(true)}>
-            Export
-          </Button>
+          <>
+            <Button variant="secondary" onClick={() => setImporting(true)}>
+              Import
+            </Button>
+            <Button variant="secondary" onClick={() => setExporting(true)}>
+              Export
+            </Button>
+          </>
         )
       }
     >
@@ -47,6 +54,7 @@ export default function Settings() {
           <History />
         </Tab>
       </Tabs>
+      {importing && <SettingsImport onClose={() => setImporting(false)} />}
       {exporting && <Export onClose={() => setExporting(false)} />}
     </View>
   );
