@@ -85,14 +85,16 @@ def test_a_refused_recipient_does_not_stop_the_others(context):
             return sum(text in mail["body"] for mail in mails)
 
         others = "--to=gone@alerts.test,full@alerts.test"
-        host.here("alert", "create", "mail", others, *inbox.mail, "--severity=info", "--codes=settings-changed")
+        host.here("alert", "create", "mail", others, *inbox.mail, "--severity=info", "--codes=user-added")
+        # Only one event matches. A second one could be held back for the next message.
+        host.add("marianne", "viewer")
         assert "recipient gone@alerts.test" in refusal(host, "test", "mail")
         assert received("admin", "Test of alert") == 1
-        wait.until("the valid recipient has the event", lambda: received("admin", "create alert"), 60)
+        wait.until("the valid recipient has the event", lambda: received("admin", "marianne"), 60)
         full.unlink()
-        wait.until("the repaired mailbox has the event", lambda: received("full", "create alert"), 60)
+        wait.until("the repaired mailbox has the event", lambda: received("full", "marianne"), 60)
         wait.until("health names the recipient", lambda: "gone@" in host.here("health", check=False), 60, 1)
-        assert [received(user, "create alert") for user in ("admin", "full", "gone")] == [1, 1, 0]
+        assert [received(user, "marianne") for user in ("admin", "full", "gone")] == [1, 1, 0]
         host.here("alert", "set", "mail", "--to=admin@alerts.test")
         wait.until("the check clears", lambda: "gone@" not in host.here("health", check=False), 30, 1)
 
