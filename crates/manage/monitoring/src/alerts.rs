@@ -89,6 +89,8 @@ struct Engine {
 
 impl Engine {
     async fn step(&mut self, cluster: &ClusterHost) {
+        // An alert that is added after the settings are read must get every later event.
+        let last_event = self.admin.events().health().last_id;
         let Ok(current) = self.admin.current() else {
             return;
         };
@@ -122,7 +124,7 @@ impl Engine {
         let log = admin.events();
         let mut source = Source::of_host(log, latest.map(|latest| &*latest.health), &is_resolved);
         source.devices = latest.map_or(&[], |latest| &latest.capacity.devices);
-        self.host_stream(&rules, &source);
+        self.host_stream(&rules, &source, last_event);
         if let Some(node) = &node {
             self.local.state.mirror.copy(node, log);
         } else if has_left {
@@ -155,9 +157,9 @@ impl Engine {
         self.local.save(log);
     }
 
-    fn host_stream(&mut self, rules: &[Rule], source: &Source<'_>) {
+    fn host_stream(&mut self, rules: &[Rule], source: &Source<'_>, last_event: u64) {
         source.record_changes(&mut self.local.state.host_problems);
-        let seen = std::mem::replace(&mut self.seen, source.last_event());
+        let seen = std::mem::replace(&mut self.seen, last_event);
         let mut failing = Vec::new();
         for rule in rules {
             if rule.alert.is_heartbeat() && rule.scope == AlertScope::Cluster {
