@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
@@ -130,6 +131,8 @@ class Window:
             assert before
             self.page.set_viewport_size({"width": before["width"], "height": height})
             self.page.screenshot(path=Path(kept) / f"{name}.png", animations="disabled")
+            # Each binary embeds the manual, and a palette saves half of an image's size.
+            subprocess.run(["pngquant", "--force", "--nofs", "--ext=.png", Path(kept) / f"{name}.png"], check=True)
             self.page.set_viewport_size(before)
 
     def secret(self, title: str) -> str:
