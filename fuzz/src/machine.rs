@@ -116,7 +116,10 @@ fn started(definition: &[u8]) -> bool {
         .filter(|argument| *argument == "-device")
         .count();
     let own = 3 + if machine.screen { 3 } else { 0 };
-    let drives = disks.len() + 2 * passed.len();
+    let controllers = arguments
+        .iter()
+        .filter(|word| word.contains("\"ich9-ahci\""));
+    let drives = disks.len() + 2 * passed.len() + controllers.count();
     assert_eq!(devices, own + drives + machine.cards.len());
     assert!(
         arguments

@@ -7,7 +7,7 @@ import pytest
 from harness import wait
 from manual import pages
 from manual.test_cluster import owner
-from vms import images
+from vms import images, sources
 from vms.secure_boot import provide_template
 
 SECONDS = 60
@@ -80,11 +80,14 @@ def test_long_vms(site, node):
 
 
 def test_long_import(site, node, pool):
-    node.check("qemu-img convert -O vhdx guest.raw mail.vhdx")
+    sources.hyper_v(node.home / "export/mail", {"mail.vhdx": node.home / "guest.raw"})
+    datastore = images.counter_disk(node.home / "db.raw")
+    sources.esxi(node.home / "datastore/db", datastore)
     descriptor = images.descriptor(["wiki.vmdk"], images.item(17, HostResource="ovf:/disk/d0"))
     images.ova(node.home / "wiki.ova", descriptor, {"wiki.vmdk": images.vmware_stream(node.home / "guest.raw", node.home)})
     outputs = site.follow(pages.commands("vm-import"))
     assert content(site, "wiki-disk0") == (node.home / "guest.raw").read_bytes()
+    assert content(site, "db-disk0") == datastore.read_bytes()
     assert content(site, "mail-copy-disk0") == content(site, "mail-disk0")
     assert "debian.iso" in outputs["node1# sanctum vm iso list"]
 

@@ -111,7 +111,13 @@ def gateways(options: argparse.Namespace) -> dict[str, Measuring]:
 
 def vms(options: argparse.Namespace) -> dict[str, Measuring]:
     """Import, clones and the web console."""
-    return _select(options, [], {"import": vm_images.measure_import, "clones": vm_images.measure_clones, "console": site_console.measure})
+    parts: dict[str, Measuring] = {
+        "import": vm_images.measure_import,
+        "sources": vm_images.measure_sources,
+        "clones": vm_images.measure_clones,
+        "console": site_console.measure,
+    }
+    return _select(options, [], parts)
 
 
 def earlier_build(options: argparse.Namespace) -> dict[str, Measuring]:

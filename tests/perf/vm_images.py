@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
 import tempfile
 import time
+import zipfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 from pathlib import Path
 
@@ -18,7 +21,7 @@ from harness.runner import Context
 from harness.server import NoServer
 from perf.programs import ROOT
 from perf.report import OURS, Measure, Promise, Section, in_turn, stable
-from vms import images
+from vms import images, sources
 from vms.site import disk_file, pooled
 
 _SIZE, _DATA, _EXTENT = 8 << 30, 2 << 30, 32 * MIB
@@ -52,14 +55,18 @@ def _import(site: Site, section: Section, case: str, name: str) -> None:
     sanctum(site.nodes[0], "vm", "delete", "vm", "--delete-disks", "--yes")
 
 
-def _convert(site: Site, section: Section, case: str, name: str) -> None:
+def _convert(site: Site, section: Section, case: str, name: str, unpack: str = "") -> None:
     # A dynamic VHD is rounded up to whole cylinders.
     target = site.add_disk("plain", _SIZE + 16 * MIB)
     words = ["convert", "-n", "--target-is-zero", "-O", "raw", f"/srv/{name}", f"iscsi://{site.portal}/{target}/0"]
     start = time.monotonic()
+    if unpack:
+        site.nodes[0].run(["sh", "-c", f"cd /srv && {unpack}"], seconds=600)
     site.nodes[0].run(["qemu-img", *words], seconds=600)
     seconds = time.monotonic() - start
     section.add(case, _PLAIN, time=seconds, space=image_of(site, "plain").stat().st_blocks * 512 / MIB)
+    if unpack:
+        (site.nodes[0].srv / name).unlink()
     site.san.cli.delete_target(target)
     site.san.cli.remove_device("plain")
 
@@ -95,6 +102,54 @@ def measure_import(_directory: Path, _charts: Path, rounds: int) -> Section:
             section.promise(case, "time", 1.3, at_least=False)
             section.promise(case, "space", 1.01, at_least=False)
             file.unlink()
+    return section
+
+
+def _memory(site: Site) -> float:
+    """The anonymous memory of the first node's processes, in MiB."""
+    node, total = site.nodes[0].node, 0
+    assert node
+    for pid in node.pids():
+        with contextlib.suppress(OSError, IndexError):
+            total += int(Path(f"/proc/{pid}/status").read_text().split("RssAnon:")[1].split()[0])
+    return total / 1024
+
+
+def _peak_memory(site: Site, name: str) -> float:
+    with ThreadPoolExecutor(1) as pool:
+        peak, run = 0.0, pool.submit(sanctum, site.nodes[0], "vm", "import", "vm", f"/srv/{name}", seconds=600)
+        while not wait([run], 0.05).done:
+            peak = max(peak, _memory(site))
+        run.result()
+    sanctum(site.nodes[0], "vm", "delete", "vm", "--delete-disks", "--yes")
+    return peak
+
+
+def measure_sources(_directory: Path, _charts: Path, rounds: int) -> Section:
+    """A chain and compressed images, beside the unpacking program followed by `qemu-img convert`."""
+    text = "An 8 GiB disk with 2 GiB of data, in an ESXi folder with two snapshots or in a compressed qcow2 file."
+    section = Section("VM sources", text, {"time": _TIME, "space": Measure("allocated", "MiB", more=False)}, _PLAIN)
+    with _site(xfs=False) as site:
+        srv = site.nodes[0].srv
+        sources.esxi(srv / "db", srv / "source")
+        images.convert(srv / "source", srv / "plain.qcow2")
+        pack = "head -c 1G source | zstd >small.zst; zstd -q plain.qcow2"
+        subprocess.run(["sh", "-ec", pack], cwd=srv, check=True)
+        with zipfile.ZipFile(srv / "vm.zip", "w") as archive:
+            archive.write(srv / "plain.qcow2", "plain.qcow2")
+        (srv / "plain.qcow2").unlink()
+        stable(srv)
+        small, large = (_peak_memory(site, name) for name in ("small.zst", "plain.qcow2.zst"))
+        what = f"peak memory of the node with 8 times the disk and data: {large:.0f} MiB / {small:.0f} MiB"
+        section.promises.append(Promise(what, large / small, 1.1, at_least=False))
+        for case, source, image, unpack in (
+            ("ESXi folder", "db", "db/db-000002.vmdk", ""),
+            ("zstd", "plain.qcow2.zst", "plain.qcow2", "zstd -qd plain.qcow2.zst"),
+            ("ZIP", "vm.zip", "plain.qcow2", "unzip -q vm.zip"),
+        ):
+            plain = partial(_convert, site, section, case, image, unpack)
+            in_turn(rounds, [partial(_import, site, section, case, source), plain])
+            section.promise(case, "time", 1.3, at_least=False)
     return section
 
 

@@ -31,6 +31,8 @@ VARIANTS = {
     "subclusters.qcow2": "qcow2 -o extended_l2=on",
     "preallocated.qcow2": "qcow2 -o preallocation=metadata",
     "esxi-flat.vmdk": "raw",
+    "dynamic.vdi": "vdi",
+    "fixed.vdi": "vdi -o static=on",
 }
 
 
@@ -47,6 +49,19 @@ def patch(path: Path, offset: int, data: bytes) -> None:
     with path.open("r+b") as file:
         file.seek(offset, io.SEEK_SET if offset >= 0 else io.SEEK_END)
         file.write(data)
+
+
+def make_differencing(path: Path, parent: str) -> None:
+    """Marks a VHDX as having a parent. qemu-img cannot create such an image."""
+    vhdx = path.read_bytes()
+    entry = vhdx.index(uuid.UUID("caa16737-fa36-4d43-b3b6-33f0aa44e76b").bytes_le)
+    patch(path, vhdx.index(b"metadata") + struct.unpack_from("<I", vhdx, entry + 16)[0] + 4, b"\2")
+    table, key, value = vhdx.index(b"metadata"), "relative_path".encode("utf-16-le"), parent.encode("utf-16-le")
+    locator = struct.pack("<18xHIIHH", 1, 32, 32 + len(key), len(key), len(value)) + key + value
+    patch(path, table + (128 << 10), locator)
+    kind = uuid.UUID("a8d35f2d-b30b-454d-abf7-d3d84834ab0c").bytes_le
+    patch(path, table + 10, b"\6")
+    patch(path, table + 6 * 32, kind + struct.pack("<III", 128 << 10, len(locator), 4))
 
 
 def counter_disk(path: Path, size: int = 32 * MIB) -> Path:

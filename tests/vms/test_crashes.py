@@ -99,7 +99,7 @@ class Crashes:
             reach(self.new_files)
             pause(actor)
         conditions = {
-            "accepted": lambda: len(peek(actor, "/tasks", below="")) > tasks,
+            "accepted": lambda: len(peek(actor, "/tasks", below="")) > tasks + (operation == "import"),
             "intent": lambda: any(disk["state"] != "ready" for disk in peek(actor, "/pools/main")["disks"]),
             "file": self.new_files,
             "data": self.has_data,

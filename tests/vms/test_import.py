@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import gzip
 import hashlib
 import json
-import lzma
 import os
 import shutil
 import struct
 import tarfile
-import uuid
 from pathlib import Path
 
 from cluster.clustered import _Local, ask, peek, role, sanctum
@@ -43,8 +40,8 @@ def assert_holds(place, disk, raw):
     assert file.stat().st_blocks * 512 <= raw.stat().st_blocks * 512 + MIB
 
 
-def assert_counts(place, vm):
-    with disk_file(place, f"{vm}-disk0").open("rb") as disk:
+def assert_counts(place, vm, number=0):
+    with disk_file(place, f"{vm}-disk{number}").open("rb") as disk:
         before = os.pread(disk.fileno(), 4, 512)
         wait.until(f"{vm} writes", lambda: os.pread(disk.fileno(), 4, 512) != before, 60)
 
@@ -94,22 +91,19 @@ def check_dependent_images(node):
     qemu_img("create", "-f", "qcow2", *secret, srv / "secret.qcow2", "1M")
     # qemu-img cannot create differencing disks in Microsoft's formats.
     patch(srv / "dynamic.vhd", -512 + 60, struct.pack(">I", 4))
-    vhdx = (srv / "dynamic.vhdx").read_bytes()
-    entry = vhdx.index(uuid.UUID("caa16737-fa36-4d43-b3b6-33f0aa44e76b").bytes_le)
-    patch(srv / "dynamic.vhdx", vhdx.index(b"metadata") + struct.unpack_from("<I", vhdx, entry + 16)[0] + 4, b"\2")
-    (srv / "gzip.img").write_bytes(gzip.compress(b"disk").ljust(512, b"\0"))
-    (srv / "xz.img").write_bytes(lzma.compress(b"disk").ljust(512, b"\0"))
+    images.make_differencing(srv / "dynamic.vhdx", "parent.vhdx")
+    for missing in ("plain.raw", "sparse.vmdk", "esx-flat.vmdk", "split.vmdk"):
+        (srv / missing).unlink()
+    (srv / "archive.img").write_bytes(b"7z\xbc\xaf\x27\x1c".ljust(512, b"\0"))
     (srv / "empty.img").touch()
     for name, reason in {
         **dict.fromkeys(("child.qcow2", "child.vmdk", "dynamic.vhd", "dynamic.vhdx"), "is a differencing disk"),
         "external.qcow2": "refers to another file",
-        "esx.vmdk": "import esx-flat.vmdk instead",
-        "split.vmdk": "refers to other files",
+        "esx.vmdk": "esx-flat.vmdk, which is not among the imported files",
         "split-s001.vmdk": "one part of a split VMDK",
         "huge.qcow2": "is too large",
         "secret.qcow2": "is encrypted",
-        "gzip.img": "compressed with gzip",
-        "xz.img": "compressed with xz",
+        "archive.img": "a 7-Zip archive",
         "empty.img": "is empty",
     }.items():
         assert reason in refused(node, "vm", "import", "x", f"/srv/{name}")
@@ -206,7 +200,7 @@ def check_bad_archives(node):
         (good, stream[:-4096], "a.vmdk is truncated"),
         (good, stream[: MIB // 2] + bytes(512) + stream[MIB // 2 + 512 :], "cannot copy a.vmdk"),
         (images.descriptor(["/srv/source"], DISK), stream, "not among the imported files"),
-        (good.replace('ovf:id="f0"', 'ovf:id="f0" ovf:compression="gzip"'), stream, "compressed"),
+        (good.replace('ovf:id="f0"', 'ovf:id="f0" ovf:compression="gzip"'), b"\x1f\x8b\x08", "cannot unpack"),
         (images.descriptor(["a.vmdk"], DISK, sections="<VirtualSystem/>"), stream, "describes 2 VMs"),
         (good[:-30], stream, "invalid XML"),
         ('<a b="/>">' * 100_000, stream, "nested too deeply"),
@@ -217,8 +211,8 @@ def check_bad_archives(node):
     os.truncate(path, MIB)
     assert "bad.ova is truncated" in refused(node, "vm", "import", "x", "/srv/bad.ova")
     with tarfile.open(path, "w") as archive:
-        archive.add(node.srv / "stream.vmdk", "a.vmdk")
-    assert "without an OVF descriptor" in refused(node, "vm", "import", "x", "/srv/bad.ova")
+        archive.add(node.srv / "box.mf", "notes.txt")
+    assert "contains no disk image" in refused(node, "vm", "import", "x", "/srv/bad.ova")
 
 
 @case(seconds=500)

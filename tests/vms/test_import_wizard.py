@@ -7,10 +7,11 @@ import os
 from cluster.clustered import ask, sanctum
 from harness import wait
 from harness.runner import Context, case
-from vms import debian, images
+from vms import debian, images, sources
 from vms.browser import advance, console, select_files, submit
 from vms.protection import hardware
 from vms.site import BRIDGE, disk_file, pool_disks, pooled
+from vms.test_import_sources import SECOND_NIC, URL, serve, shell
 
 MAC = "00:50:56:01:02:03"
 CHUNKS = "**/api/v1/uploads/*?offset=*"
@@ -120,3 +121,42 @@ def test_long_refused_canceled_and_interrupted_uploads(context: Context) -> None
         # The guest writes to the second sector.
         assert disk_file(place, "guest-disk0").read_bytes()[1024:] == source.read_bytes()[1024:]
         assert uploads() == []
+
+
+@case(seconds=600)
+def test_long_a_folder_and_a_url(context: Context) -> None:
+    raw = images.counter_disk(context.directory / "guest.raw")
+    folder = sources.esxi(context.directory / "db", raw, guestOS="winNetStandard", **SECOND_NIC)
+    with pooled(context) as place, console(context, place) as desk:
+        node, window = place.nodes[0], desk.window("anna")
+        window.open("/machines")
+        window.press("Import VM")
+        with window.page.expect_file_chooser() as chooser:
+            window.press("Select folder")
+        chooser.value.set_files(folder)
+        advance(window, "Upload and continue", "General")
+        window.sees("db.nvram is not imported")
+        assert not window.barriers()
+        for _ in range(4):
+            window.press("Next")
+        window.press("Start the VM")
+        advance(window, "Import VM", "Hardware")
+        assert disk_file(place, "db-disk0").read_bytes() == raw.read_bytes()
+        window.press("Actions")
+        window.press("Replace cloud-init")
+        window.type("Host name", "renamed")
+        submit(window, "Replace")
+        assert b"renamed" in disk_file(place, "db-cloud-init").read_bytes()
+        vm = hardware(node, "db")
+        assert (vm["bios-uuid"], vm["drives"][0]["bus"], vm["cards"][1]["disconnected"]) == (sources.UUID, "ide", True)
+
+        shell(node.srv, f"gzip <{raw} >web.img.gz")
+        serve(node)
+        window.open("/machines")
+        window.press("Import VM")
+        window.type("URL", f"{URL}/web.img.gz")
+        advance(window, "Download and continue", "General")
+        window.type("Memory", "64M")
+        finish(window)
+        assert disk_file(place, "web-disk0").read_bytes()[1024:] == raw.read_bytes()[1024:]
+        assert not window.unforeseen()

@@ -185,7 +185,9 @@ const VMS: Needs = Needs {
         "qemu-block-extra",
         "qemu-system-x86",
         "qemu-utils",
+        "unzip",
         "xfsprogs",
+        "zstd",
     ],
     ..SAN
 };

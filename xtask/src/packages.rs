@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 61] = [
+const PACKAGES: [&str; 65] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -49,6 +49,10 @@ const PACKAGES: [&str; 61] = [
     "bind9-dnsutils",
     "chromium-headless-shell",
     "curl",
+    "bzip2",
+    "unzip",
+    "xz-utils",
+    "zstd",
     "python3-venv",
     "debootstrap",
     "debhelper",

@@ -41,6 +41,15 @@ async function sendChunk(upload: string, file: File, offset: number, signal: Abo
   }
 }
 
+/** The path of a file in a selected or dropped folder. The drop zone sets `path`. */
+export const pathOf = (file: File & { path?: string }) =>
+  (file.webkitRelativePath || file.path || file.name).replace(/^\.?\//, "");
+
+function uploadOf(file: File) {
+  const directory = pathOf(file).split("/").slice(0, -1).join("/");
+  return { name: file.name, size: file.size, ...(directory && { directory, optional: true }) };
+}
+
 /** A failure is harmless: the node deletes unused uploads after an hour. */
 const remove = (upload: string) =>
   client.DELETE("/api/v1/uploads/{upload}", { params: { path: { upload } }, keepalive: true }).catch(() => {});
@@ -72,7 +81,7 @@ export function useUploads() {
       for (const file of files) {
         const { id, received } =
           held.find(({ id }) => id === own.ids.get(file)) ??
-          (await answerOf(client.POST("/api/v1/uploads", { body: { name: file.name, size: file.size }, signal })));
+          (await answerOf(client.POST("/api/v1/uploads", { body: uploadOf(file), signal })));
         own.ids.set(file, id);
         for (let offset = received; offset < file.size; offset += CHUNK_BYTES) {
           setSent({ file, offset });

@@ -1,6 +1,6 @@
 /** The wizard that creates a VM, or configures an imported one. */
 
-import { Alert, Form, Stack, Title, Wizard, WizardStep } from "@patternfly/react-core";
+import { Alert, Form, List, ListItem, Stack, Title, Wizard, WizardStep } from "@patternfly/react-core";
 import { useQueryClient } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { Link, useLocation } from "wouter";
@@ -60,7 +60,7 @@ const NO_NIC = (
 export function VmWizard({ cluster, plan, onFinish }: Props) {
   const [, go] = useLocation();
   const queries = useQueryClient();
-  const form = useForm(draftOf(usePool("") ?? "", plan?.vm));
+  const form = useForm(draftOf(usePool("") ?? "", plan?.vm, plan?.networks));
   const place = useForm(placeOf());
   const cloudInit = useCloudInit();
   const job = useJob();
@@ -80,9 +80,7 @@ export function VmWizard({ cluster, plan, onFinish }: Props) {
         "General",
         values.name !== "" && !wrongName(values.name, cluster) && isSize(values),
         <>
-          {plan?.warnings.map((warning) => (
-            <Alert key={warning} isInline variant="warning" title={withCode(warning)} />
-          ))}
+          {plan && <Report plan={plan} />}
           <General cluster={cluster} form={form} />
           {plan && <CloudInitFields form={cloudInit} />}
         </>,
@@ -121,6 +119,26 @@ export function VmWizard({ cluster, plan, onFinish }: Props) {
         </Stack>
       </WizardStep>
     </Wizard>
+  );
+}
+
+function Report({ plan: { report } }: { plan: Schemas["ImportPlan"] }) {
+  const parts = [
+    ["Kept from the source", "success", report?.kept],
+    ["Proposed changes", "info", report?.changed],
+    ["Not imported", "warning", report?.dropped],
+  ] as const;
+  return parts.map(
+    ([title, variant, lines = []]) =>
+      lines.length > 0 && (
+        <Alert key={title} isInline component="h3" isExpandable={variant === "success"} variant={variant} title={title}>
+          <List>
+            {[...new Set(lines)].map((line) => (
+              <ListItem key={line}>{withCode(line)}</ListItem>
+            ))}
+          </List>
+        </Alert>
+      ),
   );
 }
 

@@ -20,12 +20,12 @@ interface Props {
 
 export function AddDisk({ cluster, role, vm, onClose }: Props & { cluster: Cluster; vm: Schemas["MachineView"] }) {
   const running = Boolean(vm.node);
-  const usesSata = vm.machine.drives.some(({ bus }) => bus === "sata");
+  const emulated = vm.machine.drives.find(({ bus }) => bus === "sata" || bus === "ide");
   const { values, bind } = useForm({
     disk: "",
     size: "",
     pool: poolOf(cluster, role),
-    bus: usesSata && !running ? "sata" : "virtio",
+    bus: String(emulated && !running ? emulated.bus : "virtio"),
   });
   const free = freeDisks(cluster);
   const [disk, size, pool] = [values.disk, diskSize(values.size), usePool(values.pool)];
@@ -94,7 +94,7 @@ export function NicDialog({ cluster, role, card, onClose }: Props & { cluster: C
     card
       ? client.PATCH("/api/v1/cluster/machines/{role}/nics/{nic}", {
           params: { path: { role, nic: String(card.number) } },
-          body: { bridge: body.bridge, vlan: body.vlan ?? 0 },
+          body: { bridge: body.bridge, vlan: body.vlan ?? 0, disconnected: values.disconnected },
         })
       : client.POST("/api/v1/cluster/machines/{role}/nics", { params: { path: { role } }, body });
   return (

@@ -18,8 +18,7 @@ interface Props {
   vm: Schemas["MachineView"];
 }
 
-/** CD-ROM drives take the numbers of the SATA ports. */
-const SATA_PORTS = [0, 1, 2, 3, 4, 5];
+const DRIVE_NUMBERS = [...Array(16).keys()];
 
 function drivesOf({ machine, disks }: Props["vm"]) {
   const drives = machine.drives.map(({ number, bus, on }, index) => ({ number, bus, disk: disks[index] ?? on }));
@@ -46,7 +45,7 @@ export function Drives({ cluster, vm }: Props) {
   const pools = usePools().data ?? [];
   const drives = drivesOf(vm);
   const common = { role: vm.role, onClose };
-  const freePort = SATA_PORTS.find((port) => drives.every(({ number }) => number !== port));
+  const freePort = DRIVE_NUMBERS.find((port) => drives.every(({ number }) => number !== port));
   const actions = ({ number, bus, disk }: (typeof drives)[number]): IAction[] => {
     if (bus === "optical")
       return [{ title: "Change disc", onClick: () => open(<ChangeDisc {...common} number={number} current={disk} />) }];
@@ -136,7 +135,7 @@ export function Nics({ cluster, vm }: Props) {
         keyOf={({ number }) => number}
         columns={[
           { title: "NIC", cell: ({ number }) => number },
-          { title: "Bridge", cell: ({ bridge }) => bridge },
+          { title: "Bridge", cell: ({ bridge, disconnected }) => (disconnected ? `${bridge} (disconnected)` : bridge) },
           { title: "VLAN", cell: ({ vlan }) => vlan ?? "None" },
           { title: "Model", cell: ({ model }) => labelOf(model ?? "virtio") },
           { title: "MAC address", cell: ({ address }) => <span className="exact">{address}</span> },

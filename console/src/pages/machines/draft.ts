@@ -18,7 +18,7 @@ export const wrongName = (name: string, cluster: Cluster) =>
 export const SYSTEMS = { linux: "Linux or other", windows: "Windows 10 or Windows Server", windows11: "Windows 11" };
 
 /** The initial values: the defaults, or the hardware of an imported VM. */
-export function draftOf(pool: string, vm?: NewVm) {
+export function draftOf(pool: string, vm?: NewVm, networks: string[] = []) {
   const machine = vm?.machine;
   const isWindows = vm?.os?.startsWith("windows");
   return {
@@ -31,7 +31,7 @@ export function draftOf(pool: string, vm?: NewVm) {
     tpm: vm?.tpm ?? false,
     screen: machine?.screen ?? true,
     localTime: machine?.local_time ?? false,
-    bus: String(isWindows ? "sata" : (machine?.bus ?? "virtio")),
+    bus: String(isWindows && machine?.bus !== "ide" ? "sata" : (machine?.bus ?? "virtio")),
     pool,
     newDisks: pool && !vm ? [{ size: "40 GiB" }] : [],
     /** An existing cluster disk to boot from, and the purposes of other existing disks. */
@@ -39,7 +39,7 @@ export function draftOf(pool: string, vm?: NewVm) {
     uses: {} as Record<string, string>,
     iso: "",
     drivers: "",
-    nics: machine?.cards?.map(nicOf) ?? [],
+    nics: machine?.cards?.map((card, index) => nicOf(card, networks[index])) ?? [],
     start: true,
   };
 }
@@ -78,7 +78,7 @@ export function requestOf(draft: Draft, imported?: NewVm): NewVm {
       screen: draft.screen,
       local_time: draft.localTime,
       disks: [draft.first, ...usedAs(draft, "disk")].filter(Boolean),
-      bus: draft.bus === "sata" ? "sata" : "virtio",
+      bus: draft.bus as Schemas["VirtualBus"],
       optical: [...new Set([draft.iso, windows ? draft.drivers : "", ...usedAs(draft, "optical")])].filter(Boolean),
       memory_on: usedAs(draft, "memory")[0] ?? null,
       variables: (uefi && usedAs(draft, "variables")[0]) || null,

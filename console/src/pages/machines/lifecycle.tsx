@@ -8,7 +8,7 @@ import { CheckField, TextField } from "../../parts/fields";
 import { useForm } from "../../parts/form";
 import { completed, type Dialogs, JobDialog } from "../../parts/job";
 import { type Cluster, machineOf, useMayAct } from "../cluster/acts";
-import { CloudInitFields, cloudInitOf, useCloudInit } from "./cloud-init";
+import { ChangeCloudInit, CloudInitFields, cloudInitOf, useCloudInit } from "./cloud-init";
 import { wrongName } from "./draft";
 
 type Role = Schemas["RoleView"];
@@ -50,6 +50,11 @@ export function useLifecycle(cluster: Cluster, { open, ask, onClose }: Dialogs) 
     return [
       ...others.filter(({ isDanger }) => !isDanger),
       { title: "Clone", isDisabled, onClick: () => open(<Clone cluster={cluster} source={name} onClose={onClose} />) },
+      {
+        title: "Replace cloud-init",
+        isDisabled,
+        onClick: () => open(<ChangeCloudInit role={name} onClose={onClose} />),
+      },
       { title: `Convert to ${kind}`, isDisabled, onClick: () => void act(`${name} is now a ${kind}`, convert) },
       ...others.filter(({ isDanger }) => isDanger),
       { title: "Delete with disks", isDanger: true, isDisabled, onClick: () => ask(deletion) },

@@ -1,14 +1,17 @@
 /** The fields of a NIC. */
 
 import type { Schemas } from "../../api/client";
-import { SelectField, TextField } from "../../parts/fields";
+import { CheckField, SelectField, TextField } from "../../parts/fields";
 import { binder, optionsOf } from "../../parts/form";
 import type { Cluster } from "../cluster/acts";
 
 export const bridgesOf = ({ nodes }: Cluster) =>
   [...new Set(nodes.flatMap(({ machines }) => machines?.bridges ?? []))].sort();
 
-export const nicOf = ({ bridge, vlan, model, address }: Schemas["NewCard"]) => ({
+/** `network` is the name of an imported NIC's network in the source. */
+export const nicOf = ({ bridge, vlan, model, address, disconnected }: Schemas["NewCard"], network = "") => ({
+  network,
+  disconnected: disconnected ?? false,
   bridge,
   vlan: String(vlan ?? ""),
   model: String(model ?? ""),
@@ -19,7 +22,8 @@ export type Nic = ReturnType<typeof nicOf>;
 
 export const newNic = (cluster: Cluster) => nicOf({ bridge: bridgesOf(cluster)[0] ?? "" });
 
-export const cardOf = ({ bridge, vlan, model, address }: Nic): Schemas["NewCard"] => ({
+export const cardOf = ({ bridge, vlan, model, address, disconnected }: Nic): Schemas["NewCard"] => ({
+  disconnected: disconnected || undefined,
   bridge,
   vlan: Number(vlan) || undefined,
   model: (model || undefined) as Schemas["NewCard"]["model"],
@@ -54,6 +58,7 @@ export function NicFields({ cluster, nic, change, exists }: Props) {
   );
   return (
     <>
+      {nic.network && <p>Network in the source: {nic.network}</p>}
       <SelectField
         label="Bridge"
         {...bind("bridge")}
@@ -65,6 +70,7 @@ export function NicFields({ cluster, nic, change, exists }: Props) {
         }
       />
       <TextField label="VLAN tag" {...bind("vlan")} placeholder="None" wrong={errors.vlan} />
+      <CheckField label="Disconnected" help="The guest sees an unplugged cable." {...bind("disconnected")} />
       {!exists && (
         <>
           <SelectField
@@ -74,6 +80,8 @@ export function NicFields({ cluster, nic, change, exists }: Props) {
               ["", "Default"],
               ["virtio", "VirtIO (fastest; Windows needs drivers)"],
               ["e1000e", "Intel e1000e (most compatible)"],
+              ["e1000", "Intel e1000 (for old guests)"],
+              ["vmxnet3", "VMware vmxnet3"],
             ]}
           />
           <TextField label="MAC address" {...bind("address")} placeholder="Generated" wrong={errors.address} />

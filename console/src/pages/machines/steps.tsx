@@ -68,6 +68,7 @@ export function General({ cluster, form: { values, change, bind } }: Props) {
 export const BUSES: [string, string][] = [
   ["virtio", "VirtIO (fastest; Windows needs drivers)"],
   ["sata", "SATA (most compatible)"],
+  ["ide", "IDE (for old guests; four drives at most)"],
 ];
 
 /** The purposes of an existing cluster disk, other than booting. */

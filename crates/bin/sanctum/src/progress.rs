@@ -94,7 +94,10 @@ pub(crate) fn show(bar: &ProgressBar, task: &Task) {
     }
     bar.set_position(task.done);
     if let Some(step) = &task.step {
-        bar.set_message(step.clone());
+        bar.set_message(match (task.done, task.total) {
+            (1.., 0) => format!("{step}, {}", indicatif::BinaryBytes(task.done)),
+            _ => step.clone(),
+        });
     }
 }
 

@@ -550,9 +550,29 @@ impl Command {
         Self::Each { commands }
     }
 
+    fn needs_sites_level(&self) -> bool {
+        use crate::devices::{Edit, Step};
+        match self {
+            Self::AddRole { role, .. } | Self::SetRole { role, .. } => role
+                .machine()
+                .is_some_and(crate::machine::Machine::needs_sites_level),
+            Self::Device {
+                step: Step::Begin(edit),
+                ..
+            } => match edit {
+                Edit::AddDisk(number, bus, _) => bus.needs_sites_level(*number),
+                Edit::SetDisc(number, _) => crate::machine::Bus::Optical.needs_sites_level(*number),
+                Edit::AddNic(card) | Edit::SetNic(card) => card.needs_sites_level(),
+                _ => false,
+            },
+            _ => matches!(self, Self::Site { .. }),
+        }
+    }
+
     /// The feature level that it needs: members of an earlier one cannot read it.
     pub(crate) fn level(&self) -> u32 {
         let is_later = match self {
+            _ if self.needs_sites_level() => return crate::SITES,
             Self::AddRole { role, .. } | Self::SetRole { role, .. }
                 if role
                     .machine()
@@ -561,7 +581,7 @@ impl Command {
                 return crate::POOLS;
             }
             Self::AddDisk { disk, .. } if disk.volume.is_some() => return crate::POOLS,
-            Self::Site { .. } => return crate::SITES,
+
             Self::DeleteDisk { .. } | Self::Pool { .. } | Self::Device { .. } => {
                 return crate::POOLS;
             }

@@ -99,7 +99,7 @@ pub use votes::{Step, step, voters};
 /// | 5 | records shared by the nodes (users, alerts), maintenance, and the DNS name of the cluster |
 /// | 6 | cluster disks with several gateways |
 /// | 7 | pools, templates, hot-plug, VLANs, Secure Boot and TPM |
-/// | 8 | sites |
+/// | 8 | sites; boot orders, BIOS UUIDs, disconnected NICs, IDE, e1000, vmxnet3 and more than six SATA disks |
 pub const FEATURE_LEVEL: u32 = 8;
 
 /// The level of sites.

@@ -34,8 +34,10 @@ pub const MEMORY_MAX: u32 = 1 << 20;
 pub const MACHINE_OVERHEAD: u32 = 256;
 /// Disks of a virtual machine.
 pub const DRIVES_MAX: u8 = 16;
-/// Of these, those that SATA may reach have a lower number.
+/// Ports of one SATA controller. Drives with higher numbers get further controllers.
 pub const SATA_PORTS: u8 = 6;
+/// Disks and CD-ROM drives of a VM with an IDE controller.
+pub const IDE_PORTS: u8 = 4;
 /// Network cards of a virtual machine.
 pub const CARDS_MAX: u8 = 8;
 /// Sealed secrets.

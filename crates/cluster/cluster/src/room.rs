@@ -710,18 +710,16 @@ impl State {
     /// # Errors
     /// The nodes that may have it have nothing in common.
     pub fn settle(&self, name: &str, role: &mut Role) -> Result<(), Refusal> {
-        let possible: Vec<NodeId> = self
-            .nodes
-            .keys()
-            .copied()
-            .filter(|id| role.is_possible(*id))
-            .collect();
+        let mut possible = Vec::from_iter(self.nodes.keys().copied());
+        possible.retain(|id| role.is_possible(*id));
         let Some(machine) = role.machine_mut() else {
             return Ok(());
         };
         let before = self.roles.get(name).map(Standing::wanted);
         let before = before.as_deref().and_then(Role::machine);
         let before = before.filter(|before| before.identity == machine.identity);
+        let boot = machine.settle_boot(before, self.settings.feature_level);
+        boot.map_err(|why| check::senseless(name, why))?;
         let latest = match self.settings.feature_level {
             crate::POOLS.. => Some(HARDWARE),
             crate::OUTAGES.. => Some(1),
@@ -761,6 +759,7 @@ impl State {
                 .or_else(|| newest_kind(qemus()));
             machine.kind = kind.ok_or_else(|| nothing("machine type"))?;
         }
+        machine.fit_chipset(before);
         if machine.model == BASELINE {
             let model = before
                 .map(|before| before.model.clone())

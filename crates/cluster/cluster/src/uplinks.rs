@@ -38,9 +38,10 @@ impl Uplink {
             .values()
             .any(|resource| match (self, &resource.kind) {
                 (Self::Subnet(subnet), Kind::Address { address, .. }) => subnet.contains(address),
-                (Self::Bridge(bridge), Kind::Machine { machine }) => {
-                    machine.cards.iter().any(|card| card.bridge == *bridge)
-                }
+                (Self::Bridge(bridge), Kind::Machine { machine }) => machine
+                    .cards
+                    .iter()
+                    .any(|card| card.bridge == *bridge && !card.disconnected),
                 _ => false,
             })
     }

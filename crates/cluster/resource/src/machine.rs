@@ -127,10 +127,14 @@ impl<'a> Guest<'a> {
             // Until this function has returned nothing of a guest gets to QEMU that could take it over.
             let listens = self.monitor(host, sockets::MONITOR);
             let (listens, enclosed) = tokio::join!(listens, self.enclose_first(host, gate));
-            if let Err(error) = listens {
-                return Err(self.explain(host, error).await);
-            }
+            let mut monitor = match listens {
+                Ok(monitor) => monitor,
+                Err(error) => return Err(self.explain(host, error).await),
+            };
             enclosed?;
+            for card in self.machine.cards.iter().filter(|card| card.disconnected) {
+                vm::hotplug::set_link(&mut monitor, card).await?;
+            }
             self.take_directory(host)?;
         }
         host.watch(self.place);

@@ -134,6 +134,12 @@ pub struct NewMachine {
     /// Cluster disks that no other role uses. The VM boots from the first bootable disk.
     #[serde(default)]
     pub disks: Vec<String>,
+    /// Devices to boot from first: `disk`, `cdrom` or `nic`, each optionally with a number.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boot: Vec<String>,
+    /// UUID that the guest sees. Default: the VM's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bios_uuid: Option<String>,
     /// Bus type of the disks.
     #[serde(default)]
     pub bus: Bus,
@@ -188,6 +194,9 @@ pub struct NewCard {
     /// VLAN tag, 1 to 4094.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vlan: Option<u16>,
+    /// Leave the cable unplugged.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disconnected: bool,
 }
 
 /// Processors of a machine of which nothing is said.

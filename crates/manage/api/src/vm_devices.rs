@@ -54,6 +54,9 @@ pub struct SetVmNic {
     /// VLAN tag, 1 to 4094. 0 removes the tag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vlan: Option<u16>,
+    /// Whether the cable is unplugged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disconnected: Option<bool>,
 }
 
 /// The disc of a CD-ROM drive.

@@ -16,7 +16,7 @@ pub const CHUNK_BYTES_MAX: usize = 8 << 20;
 pub const ISO_CHECKSUM_BYTES: u64 = 8 << 20;
 
 /// A file to send to a node.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewUpload {
     /// File name, without a directory.
@@ -26,6 +26,12 @@ pub struct NewUpload {
     /// Pass an open file descriptor instead of the data. Only on the management socket.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local: bool,
+    /// Folder of the file within a VM's source, such as `mail/Virtual Hard Disks`. It only resolves references between uploads.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub directory: String,
+    /// The file was found in a folder. If it is not part of the VM, an import reports it instead of failing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 /// A file that one node holds for one user. It is deleted after an hour without use, and when the service stops.
@@ -51,12 +57,35 @@ pub struct ChunkQuery {
     pub offset: u64,
 }
 
+/// Files to download, verify and unpack. Later requests with the same uploads use the result.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ImportSource {
+    /// IDs of complete uploads. With `url`, the ID of one empty upload, which stands for the download.
+    pub uploads: Vec<String>,
+    /// HTTP or HTTPS URL of a disk image or archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<crate::Secret>,
+    /// SHA-256, SHA-512 or SHA-1 checksum of the download or the only upload, in hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<String>,
+    /// Bytes to which the files may expand. Default: 250 times their size, and at least 8 GiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unpack_limit: Option<u64>,
+}
+
 /// The files of one VM.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImageFiles {
-    /// IDs of complete uploads: disk images with the boot disk first, or one OVA, or an OVF with its files.
+    /// IDs of complete uploads: disk images with the boot disk first, an archive, or a descriptor with its files.
     pub uploads: Vec<String>,
+    /// Name or number of the VM, if the source describes several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_vm: Option<String>,
+    /// Check this VM and compare it with the source, instead of proposing one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<Box<NewVm>>,
 }
 
 /// The content of the files to import.
@@ -68,6 +97,25 @@ pub struct ImportPlan {
     pub disks: Vec<ImageDisk>,
     /// What the user should know before starting the VM.
     pub warnings: Vec<String>,
+    /// The name of each NIC's network in the source.
+    #[serde(default)]
+    pub networks: Vec<String>,
+    /// What becomes of the source's hardware and files.
+    #[serde(default)]
+    pub report: ImportReport,
+}
+
+/// A comparison of an imported VM with its source.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct ImportReport {
+    /// What stays as it is.
+    pub kept: Vec<String>,
+    /// What the source does not specify.
+    pub chosen: Vec<String>,
+    /// What differs from the source.
+    pub changed: Vec<String>,
+    /// What is not imported.
+    pub dropped: Vec<String>,
 }
 
 /// A disk to import.
@@ -75,7 +123,7 @@ pub struct ImportPlan {
 pub struct ImageDisk {
     /// File name.
     pub name: String,
-    /// `vhdx`, `vhd`, `vmdk`, `qcow2`, `raw`, or `blank` for a disk without a file.
+    /// `vhdx`, `vhd`, `vmdk`, `qcow2`, `vdi`, `raw`, or `blank` for a disk without a file.
     pub format: String,
     /// Size that the guest sees, in bytes.
     pub size: u64,
@@ -87,6 +135,9 @@ pub struct ImageDisk {
 pub struct NewImport {
     /// IDs of the uploads. A successful import deletes them.
     pub uploads: Vec<String>,
+    /// Name or number of the VM, if the source describes several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_vm: Option<String>,
     /// The VM, usually that of the import plan. The imported disks come before its `new_disks`.
     pub vm: NewVm,
 }

@@ -3,7 +3,9 @@
 mod clone;
 mod cloud_init;
 mod draft;
+mod reseed;
 
 pub(crate) use clone::clone_vm;
-pub(crate) use draft::Draft;
 pub use draft::await_reports;
+pub(crate) use draft::{Draft, EFI};
+pub(crate) use reseed::set_cloud_init;

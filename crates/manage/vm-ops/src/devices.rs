@@ -63,6 +63,7 @@ impl Vm {
             address: new.address.unwrap_or_default(),
             model,
             vlan: new.vlan,
+            disconnected: new.disconnected,
         };
         let role = self.wanted_with(|machine| machine.cards.push(card.clone()))?;
         let added = role.machine().and_then(|machine| machine.cards.last());
@@ -79,8 +80,14 @@ impl Vm {
             .vlan
             .map(|tag| format!(", VLAN {tag}"))
             .unwrap_or_default();
+        card.disconnected = set.disconnected.unwrap_or(card.disconnected);
+        let (verb, to) = if card.disconnected {
+            ("disconnected", "from")
+        } else {
+            ("connected", "to")
+        };
         let done = format!(
-            "connected NIC {} of VM {} to {}{vlan}",
+            "{verb} NIC {} of VM {} {to} {}{vlan}",
             card.number, self.name, card.bridge
         );
         self.change(Edit::SetNic(card)).await.map(|()| done)

@@ -49,14 +49,15 @@ pub(crate) async fn write_images(
     Ok(())
 }
 
-/// Writes a cloud-init NoCloud image with these files to a blank disk.
+/// Writes a cloud-init NoCloud image with these files to a blank disk, or over an earlier such image.
 pub(crate) async fn write_seed(
     node: &Node,
     operation: &Operation,
     disk: &Disk,
-    files: &[(&str, &[u8])],
+    files: &[(&str, String)],
 ) -> Result<()> {
-    let image = vm_image::seed(files).map_err(image_problem)?;
+    let files = Vec::from_iter(files.iter().map(|(name, text)| (*name, text.as_bytes())));
+    let image = vm_image::seed(&files).map_err(image_problem)?;
     node.write(Source::Image(&image), disk, operation.epoch(), &drop)
         .await
 }

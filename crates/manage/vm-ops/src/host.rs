@@ -76,6 +76,8 @@ pub trait Peers {
 pub trait Guests {
     /// Attaches a disk for reading.
     async fn attach_read_only(&self, disk: &Disk) -> Result<Attached>;
+    /// Reads the start of an image.
+    async fn image_head(&self, image: Source<'_>, len: u64) -> Result<Vec<u8>>;
     /// Fills a blank disk, durably.
     async fn write(
         &self,

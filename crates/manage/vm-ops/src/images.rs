@@ -3,3 +3,4 @@
 pub(crate) mod exports;
 pub(crate) mod import;
 pub(crate) mod isos;
+pub(crate) mod prepare;

@@ -29,13 +29,13 @@ pub(crate) const REPORT_WAIT: Duration = Duration::from_secs(15);
 pub(crate) const AUDIT_TIME: Duration = Duration::from_secs(2);
 
 /// Uploads that a node holds at once.
-pub(crate) const UPLOADS_MAX: usize = 256;
+pub(crate) const UPLOADS_MAX: usize = 2 * vm_image::limits::FILES_MAX;
 
 /// An upload is deleted after this time without a request that uses it.
 pub(crate) const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(3600);
 
-/// Bytes that uploads leave free, because their file system usually holds the cluster database.
-pub(crate) const UPLOAD_FREE_BYTES_MIN: u64 = 1 << 30;
+/// The directory of an upload, in bytes.
+pub(crate) const UPLOAD_DIRECTORY_BYTES_MAX: usize = 1024;
 
 /// The file name of an upload, in bytes.
 pub(crate) const UPLOAD_FILE_NAME_BYTES_MAX: usize = 255;

@@ -107,9 +107,12 @@ pub fn role_of(new: NewMachine) -> Result<RoleText> {
         address: card.address.unwrap_or_default(),
         model: card.model.unwrap_or_default(),
         vlan: card.vlan,
+        disconnected: card.disconnected,
     });
     let machine = Machine {
         identity: tasks::new_uuid()?,
+        bios_uuid: new.bios_uuid,
+        boot: new.boot,
         kind: new.kind.unwrap_or_else(|| BASELINE.to_owned()),
         processors: new.processors,
         model: new.model.unwrap_or_else(|| BASELINE.to_owned()),

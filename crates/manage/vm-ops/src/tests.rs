@@ -324,6 +324,11 @@ fn import_a_vm() {
 }
 
 #[test]
+fn add_a_cloud_init_disk() {
+    Operation::of(|ops| devices::set_cloud_init(ops, by(), "mail".into(), body(json!({})))).check();
+}
+
+#[test]
 fn import_an_export() {
     Operation::of(|ops| {
         Box::pin(async move {

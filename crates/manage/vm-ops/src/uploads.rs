@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{FileExt, PermissionsExt, chown};
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 use tokio::sync::watch;
 use user_text::size::show;
-use vm_image::Input;
+use vm_image::{Files, Input};
 
 use crate::limits;
 
@@ -30,6 +30,10 @@ struct Entry {
     user: String,
     upload: Upload,
     content: Content,
+    directory: String,
+    optional: bool,
+    /// The unpacked files of the uploads with these IDs, of which this is the first.
+    prepared: Option<(Vec<String>, Files)>,
     /// Restarts the expiry timer.
     used: watch::Sender<()>,
 }
@@ -48,11 +52,7 @@ pub enum Content {
 impl Content {
     /// An empty file in `directory`. Blocks.
     pub fn stored(directory: &Path) -> io::Result<Self> {
-        fs::create_dir_all(directory)?;
-        let file = tempfile::tempfile_in(directory)?;
-        // Only a process with the descriptor can reach the file, and qemu-img has to open it again.
-        let _ = file.set_permissions(Permissions::from_mode(0o444));
-        Ok(Self::Stored(file.into()))
+        Ok(Self::Stored(vm_image::unnamed_file(directory)?.into()))
     }
 
     /// A socket in `directory` for one local user.
@@ -79,11 +79,7 @@ fn invalid(what: String, next_step: &str) -> Problem {
 
 /// The bytes that uploads may still take on a file's file system.
 fn free_space(file: &File) -> Result<u64> {
-    let status = rustix::fs::fstatvfs(file).map_err(|error| storage_problem(&error.into()))?;
-    Ok(status
-        .f_bavail
-        .saturating_mul(status.f_frsize)
-        .saturating_sub(limits::UPLOAD_FREE_BYTES_MIN))
+    vm_image::free_space(file).map_err(|error| storage_problem(&error))
 }
 
 fn no_space(upload: &Upload, free: u64) -> Problem {
@@ -100,7 +96,13 @@ fn no_space(upload: &Upload, free: u64) -> Problem {
 impl Uploads {
     /// Starts an upload. Blocks.
     pub fn add(&self, user: &str, new: NewUpload, content: Content) -> Result<Upload> {
-        let NewUpload { name, size, .. } = new;
+        let (name, size) = (new.name, new.size);
+        if new.directory.len() > limits::UPLOAD_DIRECTORY_BYTES_MAX {
+            return Err(invalid(
+                format!("the directory of {name:?} is too long"),
+                "use at most 1024 bytes",
+            ));
+        }
         if !(1..=limits::UPLOAD_FILE_NAME_BYTES_MAX).contains(&name.len())
             || name.contains(|c: char| c == '/' || c.is_control())
         {
@@ -140,6 +142,9 @@ impl Uploads {
             user: user.to_owned(),
             upload: upload.clone(),
             content,
+            directory: new.directory,
+            optional: new.optional,
+            prepared: None,
             used,
         };
         all.insert(upload.id.clone(), entry);
@@ -200,7 +205,6 @@ impl Uploads {
 
     /// Stores a chunk. Data that has already arrived is kept. Blocks.
     pub fn write(&self, user: &str, id: &str, offset: u64, chunk: &[u8]) -> Result<Upload> {
-        static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
         let end = offset.saturating_add(chunk.len() as u64);
         let (file, upload) = self.with(user, id, |entry| match (&entry.content, &entry.upload) {
             (Content::Stored(file), upload) if offset <= upload.received && end <= upload.size => Ok((Arc::clone(file), upload.clone())),
@@ -221,14 +225,7 @@ impl Uploads {
             if upload.received == 0 {
                 file.set_len(upload.size)?;
             }
-            for (block, at) in new
-                .chunks(ZEROS.len())
-                .zip((upload.received..).step_by(ZEROS.len()))
-            {
-                if !ZEROS.starts_with(block) {
-                    file.write_all_at(block, at)?;
-                }
-            }
+            vm_image::write_sparse(&file, new, upload.received)?;
             // Gigabytes of dirty pages would delay the syncs of the cluster database.
             file.sync_data()
         };
@@ -250,25 +247,46 @@ impl Uploads {
 
     /// A complete upload, for reading.
     pub(crate) fn input(&self, user: &str, id: &str) -> Result<Input> {
-        self.with(
-            user,
-            id,
-            |Entry {
-                 upload, content, ..
-             }| match content {
-                Content::Stored(file) | Content::Local(file) if upload.received == upload.size => {
-                    Ok(Input::new(
-                        upload.name.clone(),
-                        Arc::clone(file),
-                        upload.size,
-                    ))
-                }
-                _ => Err(invalid(
-                    format!("the upload of {} is incomplete", upload.name),
-                    "send the whole file first",
-                )),
-            },
-        )
+        self.with(user, id, |entry| match (&entry.content, &entry.upload) {
+            (Content::Stored(file) | Content::Local(file), upload)
+                if upload.received == upload.size =>
+            {
+                let mut input = Input::new(upload.name.clone(), Arc::clone(file), upload.size);
+                (input.directory, input.optional) = (entry.directory.clone(), entry.optional);
+                Ok(input)
+            }
+            (_, upload) => Err(invalid(
+                format!("the upload of {} is incomplete", upload.name),
+                "send the whole file first",
+            )),
+        })
+    }
+
+    /// Keeps or discards the unpacked files of uploads. They are deleted with the first upload.
+    pub(crate) fn set_prepared(
+        &self,
+        user: &str,
+        ids: &[String],
+        files: Option<Files>,
+    ) -> Result<()> {
+        let prepared = files.map(|files| (ids.to_vec(), files));
+        let first = ids.first().map_or("", String::as_str);
+        // The old files are closed outside the lock.
+        self.with(user, first, |entry| {
+            Ok(std::mem::replace(&mut entry.prepared, prepared))
+        })
+        .map(drop)
+    }
+
+    /// The files of an import, unpacked if they were prepared.
+    pub(crate) async fn files(&self, user: &str, ids: &[String]) -> Result<Files> {
+        let inputs = self.inputs(user, ids)?;
+        match self.with(user, &ids[0], |entry| Ok(entry.prepared.clone()))? {
+            Some((prepared, files)) if prepared == ids => Ok(files),
+            _ => tasks::blocking(|| vm_image::unpack(inputs, None))
+                .await?
+                .map_err(crate::host::image_problem),
+        }
     }
 
     pub(crate) fn inputs(&self, user: &str, ids: &[String]) -> Result<Vec<Input>> {
@@ -276,7 +294,7 @@ impl Uploads {
         if !(1..=max).contains(&ids.len()) {
             return Err(invalid(
                 format!("an import needs 1 to {max} files"),
-                "give the disk images, OVA or OVF of one VM",
+                "give the files of one VM",
             ));
         }
         ids.iter().map(|id| self.input(user, id)).collect()
@@ -303,8 +321,7 @@ mod tests {
         let (uploads, directory) = (Uploads::default(), tempfile::tempdir().unwrap());
         let new = NewUpload {
             name: "disk.raw".to_owned(),
-            size: 0,
-            local: false,
+            ..NewUpload::default()
         };
         let id = uploads
             .add("ann", new, Content::stored(directory.path()).unwrap())

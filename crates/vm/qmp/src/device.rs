@@ -22,6 +22,13 @@ commands! {
         /// Netdev ID.
         id: String
     } -> Done;
+    /// Sets the link state that the guest sees on a NIC.
+    "set_link" SetLink {
+        /// Device ID.
+        name: String,
+        /// Whether the NIC has a link.
+        up: bool
+    } -> Done;
     /// Removes an unused block node.
     "blockdev-del" DeleteNode {
         /// Node name.

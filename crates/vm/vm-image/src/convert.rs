@@ -2,25 +2,18 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::Arc;
 
-use boxed::JoinSet;
-use export::{ReadOnly, nbd};
 use serde_json::{Value, json};
 
 use crate::error::{Error, Result};
-use crate::format::{Format, Image};
+use crate::format::Image;
+use crate::graph::Graph;
 use crate::input::{Input, memory_file};
 use crate::limits;
 use crate::sandbox::Sandbox;
-
-/// `qemu-img` cannot use an inherited file directly, but it can open the file again under these names.
-const SOURCE: &str = "/proc/self/fd/3";
-const TARGET: &str = "/proc/self/fd/4";
 
 /// Receives the percentage that is done.
 pub type Progress<'a> = &'a (dyn Fn(u64) + Sync);
@@ -41,14 +34,6 @@ pub enum Source<'a> {
     },
 }
 
-/// A source as `qemu-img` sees it.
-struct Opened {
-    descriptor: OwnedFd,
-    options: Value,
-    /// The NBD server of a file that the sandbox may not open.
-    _server: JoinSet<()>,
-}
-
 impl Source<'_> {
     /// The size in bytes.
     pub const fn size(self) -> u64 {
@@ -65,19 +50,30 @@ impl Source<'_> {
     #[boxed::future]
     pub async fn write_to(self, socket: &Path, progress: Progress<'_>) -> Result<()> {
         let copy = async {
-            let sandbox = Sandbox::new(self.size());
-            let target = format!("json:{}", json!({ "file": nbd_options("4") }));
-            let arguments = ["-n", "--target-is-zero", "-W", "-O", "raw", &target];
-            self.open(sandbox)
-                .await?
-                .convert(sandbox, &arguments, connect(socket).await?.into(), progress)
-                .await
+            let (mut graph, source) = self.open(Sandbox::new(self.size())).await?;
+            let file = graph.socket(socket).await?;
+            let target = format!("json:{}", json!({ "file": file }));
+            convert(
+                graph,
+                &source,
+                &["-n", "--target-is-zero", "-W", "-O", "raw", &target],
+                progress,
+            )
+            .await
         };
         let copied = copy.await;
         if let Self::Image(image) = self {
-            let input = image.input.clone();
-            if blocking(move || Ok(input.version())).await.ok() != Some(image.version) {
-                return Err(image.input.refuse(
+            let files = image.files.clone();
+            let changed = blocking(|| {
+                Ok(files
+                    .into_iter()
+                    .find(|(file, version)| file.version() != *version))
+            });
+            if let Some((file, _)) = changed
+                .await
+                .map_err(|error| self.failure("check", &error))?
+            {
+                return Err(file.refuse(
                     "changed during the import",
                     "shut the source VM down, or wait until the file is copied completely",
                 ));
@@ -97,11 +93,9 @@ impl Source<'_> {
             sandbox.file_bytes = self.size() + self.size() / 100 + (1 << 20);
             let lent = blocking(move || Lent::new(file, sandbox.user)).await?;
             sandbox.user = lent.user;
-            let target = lent.file.try_clone()?.into();
-            self.open(sandbox)
-                .await?
-                .convert(sandbox, &["-O", "qcow2", TARGET], target, progress)
-                .await?;
+            let (mut graph, source) = self.open(sandbox).await?;
+            let target = graph.path(lent.file.try_clone()?.into());
+            convert(graph, &source, &["-O", "qcow2", &target], progress).await?;
             blocking(move || lent.sync()).await
         };
         export.await.map_err(|error| self.failure("export", &error))
@@ -113,51 +107,40 @@ impl Source<'_> {
     /// `qemu-img` cannot read the source.
     #[boxed::future]
     pub async fn head(self, len: u64) -> Result<Vec<u8>> {
-        let (len, file) = (len.min(self.size()), memory_file(&[])?);
+        self.read(0, len).await
+    }
+
+    /// Reads up to `len` bytes at `offset`.
+    pub(crate) async fn read(self, offset: u64, len: u64) -> Result<Vec<u8>> {
+        let (len, file) = (
+            len.min(self.size().saturating_sub(offset)),
+            memory_file(&[])?,
+        );
         let read = async {
             let sandbox = Sandbox {
                 file_bytes: len.max(1 << 20),
                 timeout: limits::OPEN_TIME_MAX,
                 ..Sandbox::new(len)
             };
-            let mut opened = self.open(sandbox).await?;
-            opened.options = json!({ "driver": "raw", "size": len, "file": opened.options });
-            opened
-                .convert(
-                    sandbox,
-                    &["-O", "raw", TARGET],
-                    file.try_clone()?.into(),
-                    &drop,
-                )
-                .await
+            let (mut graph, source) = self.open(sandbox).await?;
+            let source = json!({ "driver": "raw", "offset": offset, "size": len, "file": source });
+            let target = graph.path(file.try_clone()?.into());
+            convert(graph, &source, &["-O", "raw", &target], &drop).await
         };
         read.await.map_err(|error| self.failure("read", &error))?;
         Input::new("the output of qemu-img".to_owned(), file.into(), len).head(len)
     }
 
-    async fn open(self, sandbox: Sandbox) -> io::Result<Opened> {
-        let mut server = JoinSet::new();
-        let (format, (descriptor, file)) = match self {
-            Self::Image(image) => (
-                image.format,
-                open_file(&image.input, sandbox, &mut server).await?,
-            ),
-            Self::Disk { socket, .. } => (Format::Raw, (connect(socket).await?, nbd_options("3"))),
-        };
-        let options = match format {
-            Format::Raw | Format::FixedVhd => json!({ "driver": "raw", "file": file }),
-            Format::DynamicVhd => {
-                json!({ "driver": "vpc", "file": file, "force_size_calc": "current_size" })
+    async fn open(self, sandbox: Sandbox) -> io::Result<(Graph, Value)> {
+        let mut graph = Graph::new(sandbox);
+        let node = match self {
+            Self::Image(image) => Box::pin(graph.image(image)).await?,
+            Self::Disk { socket, .. } => {
+                let file = graph.socket(socket).await?;
+                json!({ "driver": "raw", "file": file })
             }
-            Format::Vhdx => json!({ "driver": "vhdx", "file": file }),
-            Format::Vmdk => json!({ "driver": "vmdk", "file": file, "backing": null }),
-            Format::Qcow2 => json!({ "driver": "qcow2", "file": file, "backing": null }),
         };
-        Ok(Opened {
-            descriptor,
-            options,
-            _server: server,
-        })
+        Ok((graph, node))
     }
 
     fn failure(self, verb: &str, error: &io::Error) -> Error {
@@ -178,6 +161,10 @@ impl Source<'_> {
                 "the VHDX was not closed cleanly",
                 "shut the source VM down and copy the file again, or run `qemu-img check -r all` on it",
             )
+        } else if text.contains("Could not open")
+            && matches!(self, Self::Image(image) if image.parent.is_some())
+        {
+            (reason, crate::format::MERGE)
         } else if text.contains("No space left") {
             (reason, "free space at the destination, then try again")
         } else if text.contains("error while writing") && text.contains("Input/output error") {
@@ -195,75 +182,19 @@ impl Source<'_> {
     }
 }
 
-impl Opened {
-    async fn convert(
-        self,
-        sandbox: Sandbox,
-        arguments: &[&str],
-        target: Stdio,
-        progress: Progress<'_>,
-    ) -> io::Result<()> {
-        let source = format!("json:{}", self.options);
-        let program = [&["qemu-img", "convert", "-p", &source], arguments].concat();
-        sandbox
-            .run(&program, self.descriptor, target, progress)
-            .await
-    }
-}
-
-/// Passes the file itself if its permissions let the sandbox open it. Otherwise serves it over NBD, which is slower.
-async fn open_file(
-    input: &Input,
-    sandbox: Sandbox,
-    tasks: &mut JoinSet<()>,
-) -> io::Result<(OwnedFd, Value)> {
-    // The caller's descriptor may allow writing. This one allows nothing by itself.
-    let own = format!("/proc/self/fd/{}", input.file.as_raw_fd());
-    let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::CLOEXEC;
-    let path =
-        blocking(move || Ok(rustix::fs::open(own, flags, rustix::fs::Mode::empty())?)).await?;
-    let probe = ["test", "-f", SOURCE, "-a", "-r", SOURCE];
-    if sandbox
-        .run(&probe, path.try_clone()?, Stdio::null(), &drop)
+async fn convert(
+    graph: Graph,
+    source: &Value,
+    arguments: &[&str],
+    progress: Progress<'_>,
+) -> io::Result<()> {
+    let source = format!("json:{source}");
+    graph
+        .run(
+            &[&["qemu-img", "convert", "-p", &source], arguments].concat(),
+            progress,
+        )
         .await
-        .is_ok()
-    {
-        let file = json!({ "driver": "file", "filename": SOURCE });
-        let size = input.len.next_multiple_of(512);
-        return Ok((
-            path,
-            json!({ "driver": "raw", "offset": input.offset, "size": size, "file": file }),
-        ));
-    }
-    let directory = tempfile::Builder::new()
-        .permissions(PermissionsExt::from_mode(0o700))
-        .tempdir()?;
-    let socket = directory.path().join("nbd.sock");
-    let options = nbd::Options {
-        socket: socket.clone(),
-        name: String::new(),
-        limits: nbd::Limits::default(),
-    };
-    let server = nbd::Server::bind(options, Arc::new(ReadOnly::new(input.clone())))
-        .map_err(io::Error::other)?;
-    // If the server fails, qemu-img reports the closed connection.
-    tasks.spawn(async move { drop(server.serve_image().await) });
-    Ok((connect(&socket).await?, nbd_options("3")))
-}
-
-fn nbd_options(descriptor: &str) -> Value {
-    json!({ "driver": "nbd", "server": { "type": "fd", "str": descriptor } })
-}
-
-/// Connects to a socket whose path may be too long for an address.
-async fn connect(socket: &Path) -> io::Result<OwnedFd> {
-    let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::CLOEXEC;
-    let path = rustix::fs::open(socket, flags, rustix::fs::Mode::empty())?;
-    let stream = tokio::net::UnixStream::connect(format!("/proc/self/fd/{}", path.as_raw_fd()))
-        .await?
-        .into_std()?;
-    stream.set_nonblocking(false)?;
-    Ok(stream.into())
 }
 
 async fn blocking<T: Send + 'static>(

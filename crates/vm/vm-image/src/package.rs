@@ -1,270 +1,238 @@
-//! The files of one VM: bare disk images, an OVA archive, or an OVF descriptor with its files.
+//! Finds the VM among the files of an import.
 
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::FileExt;
+use crate::checksum::{Checksum, read_manifest};
+use crate::descriptor::{self, Described, Disk, Hardware};
+use crate::error::{Error, Result};
+use crate::files::{Files, Match};
+use crate::format::{Image, Links, MERGE, check_size, is_disk, is_named_as_snapshot};
+use crate::input::Input;
 
-use aws_lc_rs::digest;
+/// Files without guest data or settings, whose loss is not worth a message.
+const BOOKKEEPING: &[&str] = &[
+    ".mf",
+    ".log",
+    ".scoreboard",
+    ".hlog",
+    ".vmxf",
+    ".vmsd",
+    "-ctk.vmdk",
+    ".mrt",
+    ".rct",
+    ".ds_store",
+];
 
-use crate::error::{COPY_AGAIN, Error, Result};
-use crate::format::{Image, check_size};
-use crate::input::{Input, has_magic};
-use crate::limits;
-use crate::ovf::{self, Hardware};
+/// Why files with these endings are not imported.
+const REASONS: [(&[&str], &str); 8] = [
+    (&[".nvram", ".vmgs"], "the VM gets new firmware settings"),
+    (
+        &[".vmss", ".vmem", ".vmrs", ".vsv", ".sav"],
+        "saved memory cannot be used, so the guest boots",
+    ),
+    (
+        &[".vmsn"],
+        "only the current state is kept, without snapshots",
+    ),
+    (
+        &[".vswp", ".lck"],
+        "it shows that the VM may not have been shut down, and its disks may be inconsistent",
+    ),
+    (
+        &[".vmcx"],
+        "the hardware comes only from a hyper-v.json file (see the manual) and from options",
+    ),
+    (&[".vbox"], "export the VM as an OVA to keep its hardware"),
+    (&[".iso"], "insert the disc with `sanctum vm cdrom`"),
+    (&[".cert"], "the signature is not verified"),
+];
 
 /// A VM to import.
 #[derive(Debug, Default)]
 pub struct Package {
-    /// Hardware from the OVF descriptor, if there is one.
+    /// The name of the descriptor or first file, without its extension.
+    pub name: String,
+    /// Hardware from the descriptor, if there is one, and everything that is not imported.
     pub hardware: Hardware,
-    /// The size and the image of each disk, boot disk first. A blank disk has no image.
+    /// The size and the image of each disk. A blank disk has no image.
     pub disks: Vec<(u64, Option<Image>)>,
+    /// The disks were found in a folder or archive without a descriptor.
+    pub is_discovered: bool,
     /// The manifest's checksums, which the caller has to verify.
-    pub checksums: Vec<Checksum>,
-    /// Names of the files that may hold data, but that the descriptor does not attach as disks.
-    pub unused: Vec<String>,
-}
-
-/// A line of a manifest.
-#[derive(Debug)]
-pub struct Checksum {
-    input: Input,
-    algorithm: &'static digest::Algorithm,
-    expected: String,
+    pub checksums: Vec<(Checksum, Input)>,
 }
 
 impl Package {
-    /// Checks everything except the checksums. Blocks.
+    /// Checks everything except the checksums. `vm` selects one of several VMs. Blocks.
     ///
     /// # Errors
     /// A file is missing, or cannot be imported.
-    pub fn open(mut files: Vec<Input>) -> Result<Self> {
-        if let [only] = &files[..]
-            && has_magic(&only.head(512)?, 257, b"ustar")
-        {
-            files = members(only)?;
-        }
-        let descriptors = Vec::from_iter(files.iter().filter(|file| file.ends_with(".ovf")));
-        let open = |file: &Input| Image::open(file.clone()).map(|image| (image.size, Some(image)));
-        let descriptor = match descriptors[..] {
-            [] => {
-                return Ok(Self {
-                    disks: files.iter().map(open).collect::<Result<_>>()?,
-                    ..Self::default()
-                });
-            }
-            [only] => only,
-            [_, second, ..] => {
-                return Err(second.refuse("is a second OVF descriptor", "import one VM at a time"));
-            }
+    pub fn open(files: &Files, vm: Option<&str>) -> Result<Self> {
+        let mut package = match descriptor::select(files, vm)? {
+            Some(described) => Self::of_descriptor(files, described)?,
+            None => Self::of_images(files)?,
         };
-        let (hardware, disks) = ovf::read(descriptor)?;
-        let disks = disks.into_iter().map(|disk| match disk {
-            ovf::Disk::Blank(size) => Ok((check_size(descriptor, size)?.next_multiple_of(512), None)),
-            ovf::Disk::File { href, len } => {
-                let file = find(&files, &href).ok_or_else(|| {
-                    let next_step = "keep the disk files beside an OVF file; if this is an OVA, it may be truncated";
-                    descriptor.refuse(format!("refers to {href}, which is not among the imported files"), next_step)
-                })?;
-                let image = open(file)?;
-                // A raw disk has no header that would show a truncation.
-                if image.0 == file.len {
-                    file.require(0, len.unwrap_or(0))?;
+        let images = Vec::from_iter(package.disks.iter().flat_map(|(_, image)| image));
+        for file in &files.all {
+            match Vec::from_iter(images.iter().filter(|image| image.uses(file)))[..] {
+                [] if file.ends_with(BOOKKEEPING) || descriptor::is_descriptor(file) => {}
+                [] => {
+                    images
+                        .iter()
+                        .try_for_each(|image| check_current(files, &image.files[0].0, file))?;
+                    let reason = REASONS.iter().find(|(endings, _)| file.ends_with(endings));
+                    let reason = reason.map_or("it is not a disk of the VM", |(_, reason)| reason);
+                    package
+                        .hardware
+                        .dropped
+                        .push(format!("{} is not imported: {reason}", file.name));
                 }
-                Ok(image)
+                [_] => {}
+                [first, second, ..] => {
+                    return Err(file.refuse(
+                        format!("would be part of two disks, {} and {}", first.input.name, second.input.name),
+                        "import the .vmx file or name the current disk; give disks from different folders different names",
+                    ));
+                }
+            }
+        }
+        for manifest in files.all.iter().filter(|file| file.ends_with(&[".mf"])) {
+            package.checksums.extend(read_manifest(manifest, files)?);
+        }
+        Ok(package)
+    }
+
+    fn of_descriptor(files: &Files, vm: Described<'_>) -> Result<Self> {
+        let (descriptor, (hardware, disks)) = (vm.input, vm.content?);
+        if disks.is_empty() {
+            return Err(descriptor.refuse(
+                "attaches no disk to its VM",
+                "import the disk files instead",
+            ));
+        }
+        let disks = disks.into_iter().map(|disk| match disk {
+            Disk::Blank(size) => Ok((check_size(descriptor, size)?.next_multiple_of(512), None)),
+            Disk::File { href, len } => {
+                let file = files.find(descriptor, &href, Match::Name)?;
+                let image = Image::open_chain(files, file.clone(), 1)?;
+                // A raw disk has no header that would show a truncation.
+                if image.size == file.len {
+                    files
+                        .stored(descriptor, &href)
+                        .unwrap_or(file)
+                        .require(0, len.unwrap_or(0))?;
+                }
+                Ok((image.size, Some(image)))
             }
         });
-        let disks = disks.collect::<Result<Vec<_>>>()?;
-        let is_used = |file: &Input| {
-            [".ovf", ".mf", ".cert", ".nvram"]
-                .iter()
-                .any(|suffix| file.ends_with(suffix))
-                || disks
-                    .iter()
-                    .flat_map(|(_, image)| image)
-                    .any(|image| image.input.name == file.name)
-        };
-        let manifest = files.iter().find(|file| file.ends_with(".mf"));
+        let is_ovf = descriptor.ends_with(&[".ovf"]);
+        let named = files
+            .packed
+            .first()
+            .filter(|file| file.ends_with(&[".ova"]))
+            .unwrap_or(descriptor);
         Ok(Self {
+            name: if is_ovf { stem(named) } else { vm.name },
             hardware,
-            unused: files
-                .iter()
-                .filter(|file| !is_used(file))
-                .map(|file| file.name.clone())
+            disks: disks.collect::<Result<_>>()?,
+            is_discovered: false,
+            checksums: Vec::new(),
+        })
+    }
+
+    /// Each chain of images is a disk.
+    fn of_images(files: &Files) -> Result<Self> {
+        let is_vm = |file: &&Input| {
+            file.ends_with(&[".vmcx", ".vbox"])
+                && !file.directory.to_lowercase().ends_with("snapshots")
+        };
+        if let Some(second) = files.all.iter().filter(is_vm).nth(1) {
+            return Err(second.refuse(
+                "belongs to a second VM",
+                "import the folder of one VM, or name its disks",
+            ));
+        }
+        // Older releases leave no definition at all in an export that is interrupted.
+        let has_only_disks = files
+            .all
+            .iter()
+            .all(|file| file.optional && file.ends_with(&[".qcow2"]));
+        let is_export = |file: &&Input| {
+            (file.optional && file.name.starts_with("vm.toml"))
+                || (has_only_disks && file.ends_with(&["-disk0.qcow2"]))
+        };
+        if let Some(file) = files.all.iter().find(is_export) {
+            return Err(file.refuse(
+                "appears to be part of a `vm export`",
+                "run `sanctum vm import` on the directory with the vm.toml, and repeat an export that lacks it; or name the disk files",
+            ));
+        }
+        let (mut candidates, mut parts) = (Vec::new(), Vec::new());
+        for file in &files.all {
+            if !file.optional || is_disk(file)? {
+                // A guest's data may look like a damaged header. Opening an image reports real damage.
+                let links = Links::of(file).unwrap_or_default();
+                parts.extend(
+                    links
+                        .extents
+                        .iter()
+                        .chain(&links.parent)
+                        .flat_map(|name| files.find(file, name, Match::Name)),
+                );
+                candidates.push(file);
+            }
+        }
+        candidates.sort_by_key(|file| parts.iter().any(|part| part.is(file)));
+        let mut images = Vec::<Image>::new();
+        for file in candidates {
+            if !images.iter().any(|image| image.uses(file)) {
+                images.push(Image::open_chain(files, file.clone(), 1)?);
+            }
+        }
+        images.sort_by_cached_key(|image| files.all.iter().position(|file| image.uses(file)));
+        let first = images.first().ok_or_else(|| {
+            Error::new(
+                "the source contains no disk image",
+                "import a VM's folder, archive, descriptor or disk files",
+            )
+        })?;
+        let is_ordered = first.files.iter().any(|(file, _)| !file.optional);
+        Ok(Self {
+            name: stem(&first.input),
+            hardware: Hardware {
+                is_ordered,
+                ..Hardware::default()
+            },
+            is_discovered: !is_ordered,
+            disks: images
+                .into_iter()
+                .map(|image| (image.size, Some(image)))
                 .collect(),
-            disks,
-            checksums: manifest
-                .map(|manifest| checksums(manifest, &files))
-                .transpose()?
-                .unwrap_or_default(),
+            ..Self::default()
         })
     }
 }
 
-fn find<'a>(files: &'a [Input], href: &str) -> Option<&'a Input> {
-    let href = href.trim_start_matches("./");
-    let decoded = percent_encoding::percent_decode_str(href).decode_utf8_lossy();
-    files
-        .iter()
-        .find(|file| file.name == href || file.name == decoded)
+fn stem(file: &Input) -> String {
+    file.name
+        .rsplit_once('.')
+        .map_or(file.name.as_str(), |(stem, _)| stem)
+        .to_owned()
 }
 
-/// Reads lines such as `SHA256(disk.vmdk)= 0123…`. Files that were left out, such as NVRAM, need no checksum.
-fn checksums(manifest: &Input, files: &[Input]) -> Result<Vec<Checksum>> {
-    let mut found = Vec::new();
-    for (line, number) in manifest
-        .text()?
-        .split(['\n', '\r'])
-        .map(user_text::trim)
-        .filter(|line| !line.is_empty())
-        .zip(1..)
+/// Refuses a disk if an unused file is its snapshot: the disk is then a valid image, but its data is old.
+fn check_current(files: &Files, disk: &Input, unused: &Input) -> Result<()> {
+    let links = Links::of(unused).unwrap_or_default();
+    let parent = links
+        .parent
+        .as_ref()
+        .and_then(|name| files.find(unused, name, Match::Name).ok());
+    if parent.is_some_and(|parent| parent.is(disk))
+        || links.follows(&Links::of(disk)?)
+        || is_named_as_snapshot(disk, &unused.path())
     {
-        let invalid = || {
-            manifest.damaged(format!(
-                "entry {number} is not a SHA-1, SHA-256 or SHA-512 checksum"
-            ))
-        };
-        let (algorithm, rest) = line.split_once('(').ok_or_else(invalid)?;
-        let (name, expected) = rest.rsplit_once(')').ok_or_else(invalid)?;
-        let algorithm = match algorithm.trim().to_uppercase().as_str() {
-            _ if number > limits::FILES_MAX => {
-                return Err(manifest.damaged("it lists too many files"));
-            }
-            "SHA1" => &digest::SHA1_FOR_LEGACY_USE_ONLY,
-            "SHA256" | "SHA2-256" => &digest::SHA256,
-            "SHA512" | "SHA2-512" => &digest::SHA512,
-            _ => return Err(invalid()),
-        };
-        let expected = expected.replace('=', "").trim().to_lowercase();
-        found.extend(find(files, name).map(|input| Checksum {
-            input: input.clone(),
-            algorithm,
-            expected,
-        }));
+        return Err(unused.refuse(
+            format!("appears to hold newer data than {}", disk.name),
+            format!("{MERGE}. If the VM does not use the file, move it out of the folder"),
+        ));
     }
-    Ok(found)
-}
-
-impl Checksum {
-    /// Reads the whole file. Dropping the future stops that.
-    ///
-    /// # Errors
-    /// The checksum differs, or the file cannot be read.
-    #[boxed::future]
-    pub async fn verify(self) -> Result<()> {
-        let (sender, result) = tokio::sync::oneshot::channel();
-        boxed::spawn_blocking(move || {
-            let result = self.compare(|| sender.is_closed());
-            sender.send(result)
-        });
-        result
-            .await
-            .map_err(|_| Error::new("the checksum was not computed", "try again"))?
-    }
-
-    fn compare(&self, is_canceled: impl Fn() -> bool) -> Result<()> {
-        let mut context = digest::Context::new(self.algorithm);
-        for offset in (0..self.input.len)
-            .step_by(1 << 18)
-            .take_while(|_| !is_canceled())
-        {
-            context.update(
-                &self
-                    .input
-                    .read(offset, (self.input.len - offset).min(1 << 18))?,
-            );
-        }
-        let actual = String::from_iter(
-            context
-                .finish()
-                .as_ref()
-                .iter()
-                .map(|byte| format!("{byte:02x}")),
-        );
-        if actual == self.expected {
-            return Ok(());
-        }
-        let next_step =
-            format!("{COPY_AGAIN}; if you changed the file on purpose, delete the .mf file");
-        Err(self
-            .input
-            .refuse("does not match its checksum in the manifest", next_step))
-    }
-}
-
-/// The files of an OVA, as ranges of the archive.
-fn members(ova: &Input) -> Result<Vec<Input>> {
-    let invalid = |error| ova.refuse(format!("is truncated or damaged: {error}"), COPY_AGAIN);
-    let mut archive = tar::Archive::new(Headers {
-        input: ova,
-        position: 0,
-        budget: limits::TEXT_BYTES_MAX,
-    });
-    let mut files = Vec::new();
-    for entry in archive.entries_with_seek().map_err(invalid)? {
-        let entry = entry.map_err(invalid)?;
-        let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-        let name = path.rsplit('/').next().unwrap_or_default().to_owned();
-        let kind = entry.header().entry_type();
-        if kind.is_gnu_sparse() || path.contains("GNUSparseFile.") {
-            return Err(ova.refuse(
-                format!("stores {name} as a sparse file"),
-                "unpack it with `tar -xf`, and import the result",
-            ));
-        }
-        // The tar of macOS adds a "._" file of metadata for each file.
-        if !kind.is_file() || name.starts_with("._") {
-            continue;
-        }
-        if files.len() == limits::FILES_MAX || files.iter().any(|file: &Input| file.name == name) {
-            return Err(ova.damaged(format!(
-                "it has more than {} files, or two named {name}",
-                limits::FILES_MAX
-            )));
-        }
-        let (offset, len) = (entry.raw_file_position(), entry.size());
-        ova.require(offset, len)?;
-        files.push(Input {
-            name,
-            offset,
-            len,
-            file: ova.file.clone(),
-        });
-    }
-    match files.iter().any(|file| file.ends_with(".ovf")) {
-        true => Ok(files),
-        false => Err(ova.refuse(
-            "is a tar archive without an OVF descriptor",
-            "unpack it, and import its disk images",
-        )),
-    }
-}
-
-/// A reader with its own position. The budget bounds the long names that `tar` keeps in memory.
-struct Headers<'a> {
-    input: &'a Input,
-    position: u64,
-    budget: u64,
-}
-
-impl Read for Headers<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.input.file.read_at(buffer, self.position)?;
-        self.position += count as u64;
-        self.budget = self
-            .budget
-            .checked_sub(count as u64)
-            .ok_or_else(|| io::Error::other("its headers are too large"))?;
-        Ok(count)
-    }
-}
-
-impl Seek for Headers<'_> {
-    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        self.position = match to {
-            SeekFrom::Start(position) => position,
-            SeekFrom::Current(distance) => self.position.saturating_add_signed(distance),
-            SeekFrom::End(distance) => self.input.len.saturating_add_signed(distance),
-        };
-        Ok(self.position)
-    }
+    Ok(())
 }

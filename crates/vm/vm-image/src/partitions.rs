@@ -20,6 +20,10 @@ pub struct Partitions {
     pub needs_uefi: bool,
     /// Windows Setup has partitioned the disk.
     pub windows: bool,
+    /// The disk appears to have a boot loader.
+    pub is_bootable: bool,
+    /// The first sector of the EFI system partition.
+    pub efi: Option<u64>,
     /// The smallest disk that the table fits, in bytes.
     pub(crate) end: u64,
 }
@@ -46,6 +50,14 @@ impl Partitions {
                 .map(|entry| le(entry, 8, 4) + le(entry, 12, 4));
             return Self {
                 needs_uefi: has_type(MBR_EFI_SYSTEM) && !has_boot_code,
+                // GRUB needs no active partition.
+                is_bootable: has_type(MBR_EFI_SYSTEM)
+                    || (has_boot_code && mbr.clone().any(|entry| entry[0] == MBR_ACTIVE))
+                    || head[..446].windows(4).any(|word| word == b"GRUB"),
+                efi: mbr
+                    .clone()
+                    .find(|entry| entry[4] == MBR_EFI_SYSTEM)
+                    .map(|entry| le(entry, 8, 4)),
                 windows: mbr
                     .clone()
                     .any(|entry| (entry[0], entry[4]) == (MBR_ACTIVE, MBR_NTFS)),
@@ -70,6 +82,11 @@ impl Partitions {
         Self {
             needs_uefi: has(EFI_SYSTEM) && !(has_boot_code && has_loader),
             windows: has(MICROSOFT_RESERVED),
+            is_bootable: has(EFI_SYSTEM) || (has_boot_code && has_loader),
+            efi: gpt
+                .clone()
+                .find(|entry| guid(entry) == EFI_SYSTEM)
+                .map(|entry| le(entry, 32, 8)),
             end: le(head, 512 + 32, 8).saturating_add(1).saturating_mul(512),
         }
     }

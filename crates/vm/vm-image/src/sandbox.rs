@@ -1,21 +1,22 @@
-//! Runs a program as a user of its own, without privileges or a network, on two inherited file descriptors.
+//! Runs a program as a user of its own, without privileges or a network, on inherited file descriptors.
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::process::Stdio;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use command_fds::{CommandFdExt, FdMapping};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::process::Command;
 
 use crate::limits;
 
 /// The last 65,536 user IDs of the range from whose start VMs take theirs.
 const FIRST_USER: u32 = 0x7ffd_0000;
 
-/// Moves standard input and output to descriptors 3 and 4, which Rust cannot do without `unsafe`.
-const REDIRECT: &str = r#"exec "$@" 3<&0 4>&1 </dev/null >&2"#;
+/// The number of the first descriptor that a program inherits.
+pub(crate) const FIRST_DESCRIPTOR: usize = 3;
 
 /// The limits of a run.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +26,8 @@ pub(crate) struct Sandbox {
     pub(crate) file_bytes: u64,
     /// The longest time without a progress report.
     pub(crate) timeout: Duration,
+    /// Whether the program can use the host's network.
+    pub(crate) network: bool,
 }
 
 impl Sandbox {
@@ -34,23 +37,18 @@ impl Sandbox {
         Self {
             user: FIRST_USER + u32::from(RUNS.fetch_add(1, Ordering::Relaxed)),
             file_bytes: 0,
+            network: false,
             timeout: limits::STALL_TIME_MAX + Duration::from_secs((size / 100) >> 20),
         }
     }
 
-    /// Runs a program with `source` as descriptor 3 and `target` as 4. Dropping the future kills it, and so does the
-    /// end of this process. `progress` gets the percentages that `qemu-img -p` prints.
-    pub(crate) async fn run(
-        self,
-        program: &[&str],
-        source: OwnedFd,
-        target: Stdio,
-        progress: &(dyn Fn(u64) + Sync),
-    ) -> io::Result<()> {
-        let mut child = Command::new("/bin/sh")
-            .args([
-                "-c", REDIRECT, "sh", "unshare", "--net", "--ipc", "prlimit", "--core=0",
-            ])
+    /// The command for a program. The end of the thread that starts it kills the program.
+    pub(crate) fn command(self, program: &[&str]) -> Command {
+        let mut command = Command::new("unshare");
+        command
+            .arg("--ipc")
+            .args((!self.network).then_some("--net"))
+            .args(["prlimit", "--core=0"])
             .arg(format!("--data={}", limits::MEMORY_BYTES_MAX))
             .arg(format!("--nproc={}", limits::THREADS_MAX))
             .arg(format!("--fsize={}", self.file_bytes))
@@ -71,12 +69,37 @@ impl Sandbox {
             .env_clear()
             .env("PATH", process::SYSTEM_PATH)
             .current_dir("/")
-            .stdin(source)
-            .stdout(target)
-            .stderr(Stdio::piped())
-            .process_group(0)
-            .spawn()?;
-        let output = child.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?;
+            .process_group(0);
+        command
+    }
+
+    /// Runs a program that inherits `descriptors`. Dropping the future kills it. `progress` gets the percentages that
+    /// `qemu-img -p` prints.
+    pub(crate) async fn run(
+        self,
+        program: &[&str],
+        descriptors: Vec<OwnedFd>,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> io::Result<()> {
+        let (writer, output) = tokio::net::unix::pipe::pipe()?;
+        let writer = writer.into_blocking_fd()?;
+        let numbers = (0..i32::MAX).skip(FIRST_DESCRIPTOR);
+        let mappings = descriptors
+            .into_iter()
+            .zip(numbers)
+            .map(|(parent_fd, child_fd)| FdMapping {
+                parent_fd,
+                child_fd,
+            });
+        let mut command = self.command(program);
+        command
+            .stdin(Stdio::null())
+            .stdout(writer.try_clone()?)
+            .stderr(writer);
+        command
+            .fd_mappings(mappings.collect())
+            .map_err(io::Error::other)?;
+        let child = tokio::process::Command::from(command).spawn()?;
         let exit = process::wait(child);
         let stalled = |_| io::Error::other(format!("no progress for {} s", self.timeout.as_secs()));
         let mut reports = BufReader::new(output.take(limits::OUTPUT_BYTES_MAX)).split(b'\r');

@@ -2,9 +2,11 @@
 
 use crate::error::{Error, Result};
 use crate::format::Image;
-use crate::input::{Input, memory_file};
+use crate::input::Input;
 
 const SECTOR: usize = 2048;
+/// Enough for three files of 64 KiB.
+const IMAGE_BYTES: usize = 256 << 10;
 /// Sectors 16 to 19 hold the volume descriptor, its terminator and the two path tables.
 const ROOT: u8 = 20;
 
@@ -74,10 +76,7 @@ pub fn seed(files: &[(&str, &[u8])]) -> Result<Image> {
     put(18, 0, &[1, 0, ROOT, 0, 0, 0, 1, 0]);
     put(19, 0, &[1, 0, 0, 0, 0, ROOT, 0, 1]);
     put(root, 0, &directory);
-    let file = memory_file(&image)?.into();
-    Image::open_iso(Input::new(
-        "the cloud-init image".to_owned(),
-        file,
-        image.len() as u64,
-    ))
+    // Zeros are not copied, so other bytes must replace the files of an earlier image on the same disk.
+    image.resize(image.len().max(IMAGE_BYTES), b'\n');
+    Image::open_iso(Input::of_bytes("the cloud-init image", &image)?)
 }

@@ -177,6 +177,15 @@ pub async fn prepare(
     files.prepare(directory, disk, incoming).await
 }
 
+/// The contents of a new EFI disk with a boot entry for a loader such as `\EFI\debian\shimx64.efi`. Blocks.
+///
+/// # Errors
+/// This host has no usable UEFI firmware.
+pub fn variables_for(loader: &str) -> Result<Vec<u8>, FirmwareError> {
+    let template = read_file(&Files::find().ok_or(FirmwareError::Missing)?.variables)?;
+    variables::with_boot_entry(&template, loader).ok_or(FirmwareError::Missing)
+}
+
 fn read_file(path: &Path) -> Result<Vec<u8>, FirmwareError> {
     let path = path.to_owned();
     std::fs::read(&path).map_err(|source| FirmwareError::File { path, source })

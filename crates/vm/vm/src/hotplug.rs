@@ -2,7 +2,7 @@
 
 use cluster::machine::{Bus, Card, Machine};
 use qmp::command::{CloseTray, Node, QueryNodes};
-use qmp::device::{AddDevice, AddNetdev, DeleteNetdev, DeleteNode, ListObject, Unplug};
+use qmp::device::{AddDevice, AddNetdev, DeleteNetdev, DeleteNode, ListObject, SetLink, Unplug};
 use qmp::job::AddNode;
 
 use crate::setup::devices::{disk_node, drive_device, netdev, netdev_id, nic_device, nic_id};
@@ -116,7 +116,14 @@ pub async fn add_nic(
         monitor.ask(&AddNetdev(netdev(card.number, tap))).await?;
         monitor.ask(&AddDevice(nic_device(machine, card))).await?;
     }
-    Ok(())
+    set_link(monitor, card).await
+}
+
+/// Shows the guest whether a NIC is connected. The guest may have ejected the NIC.
+#[boxed::future]
+pub async fn set_link(monitor: &mut Monitor, card: &Card) -> Result<(), MonitorError> {
+    let (name, up) = (nic_id(card.number), !card.disconnected);
+    ignore_refusal(monitor.ask(&SetLink { name, up }).await)
 }
 
 /// Replaces or removes the disc of a CD-ROM drive.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use cluster::machine::{Bus, Machine};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -40,6 +41,7 @@ const fn lun_field(number: u16) -> u16 {
 
 /// What QEMU is told of them. Each has a controller of its own, in the place that any disk with its number has.
 pub(crate) fn arguments(
+    machine: &Machine,
     disks: &BTreeMap<u8, Passed>,
     place: impl Fn(u8) -> String,
 ) -> Vec<(&'static str, String)> {
@@ -63,7 +65,7 @@ pub(crate) fn arguments(
         // in again for as long as it takes.
         let device = json!({"driver": "scsi-block", "id": format!("drive{number}"), "bus": format!("{controller}.0"),
                             "scsi-id": 0, "lun": 0, "drive": node, "werror": "report", "rerror": "report",
-                            "bootindex": u16::from(*number) + 1});
+                            "bootindex": machine.boot_index(*number, Bus::Virtio)});
         all.push(("-device", device.to_string()));
     }
     all

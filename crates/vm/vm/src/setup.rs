@@ -9,7 +9,7 @@ pub mod devices;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use cluster::machine::Machine;
+use cluster::machine::{Bus, Machine};
 use serde_json::{Value, json};
 
 use crate::firmware::VARIABLES;
@@ -52,6 +52,10 @@ mod places {
     pub(super) const PORTS: u8 = 0x1a;
     pub(super) const USB: u8 = 0x1b;
     pub(super) const CHANCE: u8 = 0x1c;
+    /// The controllers of SATA disks beyond the chipset's ports, as functions of this slot.
+    pub(super) const SATA: u8 = 0x1e;
+    /// This chipset has its own devices in slot 1.
+    pub(super) const SCREEN_I440FX: u8 = 0x1f;
 }
 
 /// Who carries out a guest's instructions.
@@ -142,7 +146,7 @@ impl Setup<'_> {
         let accelerator = self.accelerator.word();
         let mut all = Words(Vec::new());
         all.add("-name", format!("guest={}", self.name));
-        all.add("-uuid", identity);
+        all.add("-uuid", self.machine.bios_uuid.as_ref().unwrap_or(identity));
         let flash = match self.uefi {
             Some(uefi) => add_uefi(&mut all, uefi),
             None => "",
@@ -160,8 +164,13 @@ impl Setup<'_> {
         all.add("-action", "shutdown=pause,panic=pause");
         if self.machine.hardware >= Some(1) {
             all.device(&json!({"driver": "pvpanic", "id": "panic"}));
-            all.add("-global", "ICH9-LPC.disable_s3=1");
-            all.add("-global", "ICH9-LPC.disable_s4=1");
+            let power = if self.machine.uses(Bus::Ide) {
+                "PIIX4_PM"
+            } else {
+                "ICH9-LPC"
+            };
+            all.add("-global", format!("{power}.disable_s3=1"));
+            all.add("-global", format!("{power}.disable_s4=1"));
         }
         all.add("-display", "none");
         all.add(
@@ -179,16 +188,14 @@ impl Setup<'_> {
         self.add_ports(&mut all);
         self.add_platform(&mut all);
         self.add_disks(&mut all);
-        for (flag, value) in passed::arguments(self.passed, |number| at(places::DRIVES, number)) {
+        for (flag, value) in passed::arguments(self.machine, self.passed, |number| {
+            at(places::DRIVES, number)
+        }) {
             all.add(flag, value);
         }
+
         self.add_cards(&mut all);
-        if self.machine.screen {
-            all.add("-vnc", format!("unix:{}", sockets::SCREEN));
-            all.device(&json!({"driver": "VGA", "id": "screen", "addr": at(places::SCREEN, 0)}));
-            all.device(&json!({"driver": "qemu-xhci", "id": "usb", "addr": at(places::USB, 0)}));
-            all.device(&json!({"driver": "usb-tablet", "id": "pointer", "bus": "usb.0"}));
-        }
+        self.add_screen(&mut all);
         if self.arrives {
             all.add("-incoming", "defer");
         }
@@ -230,6 +237,20 @@ impl Setup<'_> {
         }
         if let Some(id) = &self.machine.generation_id {
             all.device(&json!({"driver": "vmgenid", "id": "generation", "guid": id}));
+        }
+    }
+
+    fn add_screen(&self, all: &mut Words) {
+        if self.machine.screen {
+            let slot = if self.machine.is_i440fx() {
+                places::SCREEN_I440FX
+            } else {
+                places::SCREEN
+            };
+            all.add("-vnc", format!("unix:{}", sockets::SCREEN));
+            all.device(&json!({"driver": "VGA", "id": "screen", "addr": at(slot, 0)}));
+            all.device(&json!({"driver": "qemu-xhci", "id": "usb", "addr": at(places::USB, 0)}));
+            all.device(&json!({"driver": "usb-tablet", "id": "pointer", "bus": "usb.0"}));
         }
     }
 

@@ -39,7 +39,7 @@ pub enum Edit {
     },
     /// Adds a NIC.
     AddNic(Card),
-    /// Changes the bridge and VLAN of a NIC.
+    /// Changes the bridge, VLAN and link state of a NIC.
     SetNic(Card),
     /// Removes a NIC.
     RemoveNic(Card),
@@ -87,7 +87,7 @@ impl Machine {
 
     /// The numbers of all CD-ROM drives, with or without a disc.
     pub fn cdroms(&self) -> impl Iterator<Item = u8> {
-        (0..crate::limits::SATA_PORTS).filter(|number| match self.drive(*number) {
+        (0..crate::limits::DRIVES_MAX).filter(|number| match self.drive(*number) {
             Some(drive) => drive.bus == Bus::Optical,
             None => self.empty_cdroms.contains(number),
         })
@@ -209,6 +209,7 @@ impl Edit {
                     .filter(|known| known.address == card.address)
                 {
                     (known.bridge, known.vlan) = (card.bridge.clone(), card.vlan);
+                    known.disconnected = card.disconnected;
                 }
                 None
             }

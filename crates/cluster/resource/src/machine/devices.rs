@@ -75,7 +75,7 @@ impl Guest<'_> {
     /// Reconnects NICs whose bridge was deleted and created again, as by `ifdown` and `ifup`.
     pub(super) async fn plug_again(self, host: &Shared) {
         let interfaces = host.net.interfaces().await.unwrap_or_default();
-        for card in &self.machine.cards {
+        for card in self.machine.cards.iter().filter(|card| !card.disconnected) {
             let tap = self.tap(card.number);
             if interfaces
                 .iter()

@@ -47,6 +47,8 @@ impl NewVm {
             processors: PROCESSORS,
             memory: MEMORY,
             disks: Vec::new(),
+            boot: Vec::new(),
+            bios_uuid: None,
             bus: Bus::Virtio,
             optical: Vec::new(),
             cards: Vec::new(),

@@ -1,7 +1,7 @@
 //! `/uploads`: files that users send to this node.
 
 use api::operations::table::vm_images as op;
-use api::vm_images::{CHUNK_BYTES_MAX, ChunkQuery, NewUpload, Upload};
+use api::vm_images::{CHUNK_BYTES_MAX, ChunkQuery, ImportSource, NewUpload, Upload};
 use api::{Code, Problem, Result, problem};
 use auth::Caller;
 use auth::peer::Peer;
@@ -19,6 +19,15 @@ pub(super) fn routes() -> Routes {
         .on(op::add_upload(), add_upload)
         .on_raw(op::upload_chunk(), upload_chunk)
         .on(op::remove_upload(), remove_upload)
+        .on(op::prepare_import(), prepare_import)
+}
+
+fn directory(app: &App) -> std::path::PathBuf {
+    app.data_dir().path().join("uploads")
+}
+
+async fn prepare_import(app: App, by: By, source: ImportSource) -> Result<api::task::Task> {
+    vm_ops::requests::images::prepare_import(&app.vms, &by, source, directory(&app))
 }
 
 async fn uploads(app: App, by: By) -> Result<Vec<Upload>> {
@@ -34,7 +43,7 @@ async fn add_upload(
     app.node()?;
     let add = move || {
         let content = match (new.local, peer) {
-            (false, _) => Content::stored(&app.data_dir().path().join("uploads")),
+            (false, _) => Content::stored(&directory(&app)),
             (true, Some(peer)) => Content::expected(&app.cluster().options().run, peer.uid()),
             (true, None) => {
                 return Err(problem!(

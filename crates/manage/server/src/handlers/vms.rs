@@ -74,6 +74,7 @@ fn devices() -> Routes {
         .on(op::set_vm_nic(), devices::set_nic)
         .on(op::remove_vm_nic(), devices::remove_nic)
         .on(op::set_vm_cdrom(), devices::set_cdrom)
+        .on(op::set_vm_cloud_init(), devices::set_cloud_init)
         .on(op::upgrade_vm_hardware(), devices::upgrade)
 }
 

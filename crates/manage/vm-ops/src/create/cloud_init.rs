@@ -1,7 +1,10 @@
 //! The files of a NoCloud disk. They are written as JSON, which is valid YAML, so that user text stays text.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use api::machine::{CLOUD_INIT_BYTES_MAX, CloudInit, Machine};
 use api::{Code, Problem, Result, Secret};
+use libyaml_safer::{Document, NodeData, Parser};
 use serde_json::json;
 
 fn invalid(what: impl Into<String>, next: &str) -> Problem {
@@ -9,11 +12,61 @@ fn invalid(what: impl Into<String>, next: &str) -> Problem {
 }
 
 /// The name and content of each file.
+pub(super) type Files = Vec<(&'static str, String)>;
+
+/// Checks that text is one YAML mapping, or empty. The message quotes none of it, because it can hold passwords.
+fn check_yaml(what: &str, text: &str) -> Result<()> {
+    const TAG: &str = "a value that starts with `!` needs quotes";
+    let refuse = |why: String| {
+        invalid(
+            format!("the {what} is not valid YAML: {why}"),
+            "correct it; indent with spaces, not tabs",
+        )
+    };
+    let mut parser = Parser::new();
+    parser.set_input(text.as_bytes());
+    let mut is_mapping = || match catch_unwind(AssertUnwindSafe(|| Document::load(&mut parser))) {
+        // The library panics on a `!` before a comma.
+        Err(_) => Err(refuse(TAG.to_owned())),
+        Ok(Ok(document))
+            if document
+                .nodes
+                .iter()
+                .flat_map(|node| &node.tag)
+                .any(|tag| tag.starts_with('!')) =>
+        {
+            Err(refuse(TAG.to_owned()))
+        }
+        Ok(Ok(document)) => Ok(document.nodes.first().map(|root| match &root.data {
+            NodeData::Scalar { value, .. } => value.is_empty(),
+            other => matches!(other, NodeData::Mapping { .. }),
+        })),
+        Ok(Err(error)) => {
+            let line = error
+                .problem_mark()
+                .map(|mark| format!("line {}: ", mark.line + 1));
+            Err(refuse(format!(
+                "{}{}",
+                line.unwrap_or_default(),
+                error.problem()
+            )))
+        }
+    };
+    match is_mapping()? {
+        Some(false) => Err(refuse("it must consist of `key: value` pairs".to_owned())),
+        Some(true) if is_mapping()?.is_some() => {
+            Err(refuse("it has more than one document".to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(super) fn files(
     config: &CloudInit,
     vm: &str,
     machine: &Machine,
-) -> Result<Vec<(&'static str, String)>> {
+    instance: &str,
+) -> Result<Files> {
     let hostname = config.hostname.as_deref().map_or_else(
         || vm.replace('_', "-"),
         |name| user_text::trim(name).to_owned(),
@@ -30,7 +83,7 @@ pub(super) fn files(
             "use letters, digits, hyphens and dots in `--hostname`",
         ));
     }
-    let meta = json!({"instance-id": machine.identity, "local-hostname": hostname, "public-keys": ssh_keys(&config.ssh_keys)?});
+    let meta = json!({"instance-id": instance, "local-hostname": hostname, "public-keys": ssh_keys(&config.ssh_keys)?});
     let user_data = config.user_data.as_ref();
     let user_data = clean(user_data.map_or("#cloud-config\n{}", Secret::expose));
     let lowercase = user_data.to_lowercase();
@@ -65,8 +118,18 @@ pub(super) fn files(
             ),
             "shorten it",
         )),
-        None => Ok(files),
+        None => check_files(&files).map(|()| files),
     }
+}
+
+fn check_files(files: &Files) -> Result<()> {
+    files.iter().try_for_each(|(name, text)| {
+        let header = text.split_whitespace().next().unwrap_or_default();
+        match *name == "network-config" || header.eq_ignore_ascii_case("#cloud-config") {
+            true => check_yaml(&format!("cloud-init {name}"), text),
+            false => Ok(()),
+        }
+    })
 }
 
 /// Removes what editors add: a byte order mark, blank lines around the text, and carriage returns.
@@ -145,4 +208,41 @@ fn network(config: &CloudInit, machine: &Machine) -> Result<Option<String>> {
     }
     let nic = json!({"type": "physical", "name": "eth0", "mac_address": card.address, "subnets": [subnet]});
     Ok(Some(json!({"version": 1, "config": [nic]}).to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_cloud_config_must_be_one_yaml_mapping() {
+        let check = |text: &str| {
+            check_files(&vec![("user-data", clean(text))]).map_err(|problem| problem.what)
+        };
+        for text in [
+            "#cloud-config",
+            "#cloud-config\n---",
+            "\u{feff}#cloud-config\r\npackages: [\r\n  vim\r\n]\r\n",
+            "#cloud-config\na: |\n  é",
+            "#!/bin/sh\n[ : {",
+            "#cloud-config-archive\n- a",
+        ] {
+            assert_eq!(check(text), Ok(()), "{text}");
+        }
+        for (text, reason) in [
+            ("a:\n\t- secret", "line 3"),
+            ("a: [secret", "line 3"),
+            ("a: *secret", "line 2"),
+            ("password:secret", "pairs"),
+            ("a: [!, secret]", "quotes"),
+            ("a: !secret", "quotes"),
+            ("a: 1\n---\nb: 2", "more than one"),
+        ] {
+            let error = check(&format!("#cloud-config\n{text}")).unwrap_err();
+            assert!(
+                error.contains(reason) && !error.contains("secret"),
+                "{error}"
+            );
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::cluster::RoleText;
 use api::machine::{CloudInit, NewVm, Os};
 use api::{Code, Problem, Result, problem};
-use cluster::limits::{DRIVES_MAX, EFI_DISK_BYTES, SATA_PORTS, TPM_DISK_BYTES};
+use cluster::limits::{DRIVES_MAX, EFI_DISK_BYTES, TPM_DISK_BYTES};
 use cluster::machine::{Bus, Drive, Firmware, Mac, Machine, NicModel};
 use cluster::model::{Disk, Kind, Life, Resource, Role, Wish};
 use cluster::pool::Lock;
@@ -21,6 +21,9 @@ use crate::{Node, database, look};
 
 /// The resource name of a VM's cloud-init disk.
 pub(super) const SEED: &str = "cloud-init";
+
+/// The resource name of a new EFI disk.
+pub(crate) const EFI: &str = "efi";
 
 /// A VM to create.
 #[derive(Debug)]
@@ -77,23 +80,57 @@ pub(super) fn machine_of(role: &mut RoleText) -> Result<&mut Machine> {
     found.ok_or_else(|| problem!(InvalidRequest, "the definition contains no VM"))
 }
 
+/// Adds the drive of the resource [`SEED`].
+pub(super) fn add_seed_drive(machine: &mut Machine) -> Result<()> {
+    // The kernels of some cloud images have no SATA driver, which a CD-ROM needs.
+    let (bus, limit) = match machine.uses(Bus::Virtio) {
+        true => (Bus::Virtio, DRIVES_MAX),
+        false => (Bus::Optical, machine.chipset_ports()),
+    };
+    let free = (0..limit).filter(|number| machine.drive(*number).is_none());
+    let number = free
+        .max_by_key(|number| !machine.empty_cdroms.contains(number))
+        .or_else(|| (limit..DRIVES_MAX).find(|number| machine.drive(*number).is_none()))
+        .ok_or_else(|| {
+            let what = "the VM has no free slot for a cloud-init disk";
+            Problem::new(Code::InvalidRequest, what).next("remove a disk or CD-ROM drive")
+        })?;
+    machine.drives.push(Drive {
+        number,
+        on: SEED.to_owned(),
+        bus,
+        reservations: false,
+    });
+    Ok(())
+}
+
 impl Draft {
-    /// Applies the preset, and plans the data, EFI, TPM and cloud-init disks.
-    pub(crate) fn new(node: &Node, new: NewVm) -> Result<Self> {
-        let mut wanted = new.machine;
-        let is_windows = matches!(new.os, Some(Os::Windows | Os::Windows11));
-        let is_windows11 = new.os == Some(Os::Windows11);
-        let (secure_boot, tpm) = (new.secure_boot || is_windows11, new.tpm || is_windows11);
+    /// The request with the hardware that its preset and options imply.
+    pub(crate) fn with_preset(mut new: NewVm) -> NewVm {
+        let (is_windows11, wanted) = (new.os == Some(Os::Windows11), &mut new.machine);
+        let is_windows = is_windows11 || new.os == Some(Os::Windows);
+        new.secure_boot |= is_windows11;
+        new.tpm |= is_windows11;
         if is_windows && !new.virtio_drivers {
-            wanted.bus = Bus::Sata;
+            if wanted.bus != Bus::Ide {
+                wanted.bus = Bus::Sata;
+            }
             for card in &mut wanted.cards {
                 card.model.get_or_insert(NicModel::E1000e);
             }
         }
-        if secure_boot || tpm {
+        if new.secure_boot || new.tpm {
             wanted.firmware = Firmware::Uefi;
         }
         wanted.local_time |= is_windows;
+        new
+    }
+
+    /// Applies the preset, and plans the data, EFI, TPM and cloud-init disks.
+    pub(crate) fn new(node: &Node, new: NewVm) -> Result<Self> {
+        let new = Self::with_preset(new);
+        let (mut wanted, secure_boot, tpm) = (new.machine, new.secure_boot, new.tpm);
+        let is_windows = matches!(new.os, Some(Os::Windows | Os::Windows11));
         let (name, start, existing) = (wanted.name.clone(), !wanted.offline, wanted.disks.len());
         // New disks get their names in `plan`.
         wanted
@@ -114,7 +151,7 @@ impl Draft {
             blank(&drive.on, size);
         }
         if machine.firmware == Firmware::Uefi && machine.variables.is_none() {
-            machine.variables = blank("efi", EFI_DISK_BYTES);
+            machine.variables = blank(EFI, EFI_DISK_BYTES);
         }
         if tpm {
             machine.tpm = blank("tpm", TPM_DISK_BYTES);
@@ -129,7 +166,7 @@ impl Draft {
             .iter()
             .all(|drive| drive.bus != Bus::Optical || drive.on == SEED)
         {
-            let free = (0..SATA_PORTS)
+            let free = (0..machine.chipset_ports())
                 .rfind(|number| machine.drives.iter().all(|drive| drive.number != *number));
             machine.empty_cdroms.extend(free);
         }
@@ -165,7 +202,7 @@ impl Draft {
     /// Gives the VM a new UUID, new MAC addresses and a new generation ID.
     pub(crate) fn renew_identity(&mut self) -> Result<()> {
         let machine = machine_of(&mut self.role)?;
-        machine.identity = new_uuid()?;
+        (machine.identity, machine.bios_uuid) = (new_uuid()?, None);
         if let Some(id) = &mut machine.generation_id {
             *id = new_uuid()?;
         }
@@ -180,23 +217,7 @@ impl Draft {
         if self.cloud_init.is_none() {
             return Ok(());
         }
-        let drives = &mut machine_of(&mut self.role)?.drives;
-        // The kernels of some cloud images have no SATA driver, which a CD-ROM needs.
-        let (bus, limit) = match drives.iter().any(|drive| drive.bus == Bus::Virtio) {
-            true => (Bus::Virtio, DRIVES_MAX),
-            false => (Bus::Optical, SATA_PORTS),
-        };
-        let number = (0..limit).rfind(|number| drives.iter().all(|drive| drive.number != *number));
-        let number = number.ok_or_else(|| {
-            let what = "the VM has no free slot for a cloud-init disk";
-            Problem::new(Code::InvalidRequest, what).next("remove a disk or CD-ROM drive")
-        })?;
-        drives.push(Drive {
-            number,
-            on: SEED.to_owned(),
-            bus,
-            reservations: false,
-        });
+        add_seed_drive(machine_of(&mut self.role)?)?;
         self.disks
             .push((SEED.to_owned(), SEED_BYTES, Source::Blank));
         Ok(())
@@ -238,6 +259,21 @@ impl Draft {
         Ok((role, planned))
     }
 
+    /// The files of the cloud-init disk, if the VM gets one.
+    fn seed(&self, role: &Role) -> Result<Option<cloud_init::Files>> {
+        let both = self.cloud_init.as_ref().zip(role.machine());
+        both.map(|(config, machine)| {
+            cloud_init::files(config, &self.name, machine, &machine.identity)
+        })
+        .transpose()
+    }
+
+    /// Checks the VM without creating anything.
+    pub(crate) fn check(mut self, node: &Node) -> Result<()> {
+        let (role, _) = self.plan(node)?;
+        self.seed(&role).map(drop)
+    }
+
     /// Checks the VM and creates its disks.
     pub(crate) async fn create(
         self,
@@ -258,10 +294,7 @@ impl Draft {
         await_reports(node).await;
         let (role, planned) = self.plan(node)?;
         let machine = role.machine().ok_or_else(|| unknown_vm(&self.name))?;
-        let seed = self.cloud_init.as_ref();
-        let seed = seed
-            .map(|config| cloud_init::files(config, &self.name, machine))
-            .transpose()?;
+        let seed = self.seed(&role)?;
 
         running.step("creating disks");
         let mut disks = Vec::new();
@@ -280,8 +313,7 @@ impl Draft {
         if let Some(files) = &seed
             && let Some((_, disk)) = disks.iter().find(|(resource, _)| resource == SEED)
         {
-            let files = Vec::from_iter(files.iter().map(|(name, text)| (*name, text.as_bytes())));
-            Box::pin(crate::disk_copy::write_seed(node, &operation, disk, &files)).await?;
+            Box::pin(crate::disk_copy::write_seed(node, &operation, disk, files)).await?;
         }
         let start = self.start && !machine.template;
         Ok(Created {

@@ -40,15 +40,14 @@ impl Vm {
             let what = "give the name of an existing cluster disk, or the size of a new disk";
             return Err(Problem::new(Code::InvalidRequest, what));
         }
-        let has = |bus| self.machine.drives.iter().any(|drive| drive.bus == bus);
-        let only_sata = has(Bus::Sata) && !has(Bus::Virtio);
-        let default = if only_sata && self.standing.at.is_none() {
-            Bus::Sata
-        } else {
-            Bus::Virtio
-        };
+        let emulated = [Bus::Sata, Bus::Ide]
+            .into_iter()
+            .find(|bus| self.machine.uses(*bus) && !self.machine.uses(Bus::Virtio));
+        let default = emulated
+            .filter(|_| self.standing.at.is_none())
+            .unwrap_or_default();
         let (number, bus) = (self.free_drive(), bus.unwrap_or(default));
-        let hint = if only_sata && bus == Bus::Virtio {
+        let hint = if emulated.is_some() && bus == Bus::Virtio {
             "; the guest needs a virtio driver"
         } else {
             ""

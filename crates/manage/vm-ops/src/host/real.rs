@@ -110,6 +110,10 @@ impl Guests for Node {
             .await
     }
 
+    async fn image_head(&self, image: Source<'_>, len: u64) -> Result<Vec<u8>> {
+        image.head(len).await.map_err(image_problem)
+    }
+
     async fn write(
         &self,
         from: Source<'_>,

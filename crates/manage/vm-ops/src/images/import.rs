@@ -1,73 +1,122 @@
-//! Creates a VM from disk images, an OVA or an OVF.
+//! Creates a VM from the files of another hypervisor.
 
-use api::machine::{Firmware, MEMORY, Mac, NewCard, NewVm, Os, PROCESSORS};
-use api::vm_images::{ImageDisk, ImportPlan, cluster_name};
+mod proposal;
+mod report;
+
+use api::machine::{Firmware, NewCard, NewVm};
+use api::vm_images::{ImageDisk, ImportPlan};
 use api::{Code, Problem, Result, problem};
 use cluster::State;
 use cluster::pool::Lock;
 use tasks::Running;
-use vm_image::{Hardware, Image, Input, Nic, Package, Partitions, Source};
+use vm_image::{DEFAULT_LOADER, Files, Image, Input, Package, Partitions, Source};
 
-use crate::create::{Draft, await_reports};
+use crate::create::{Draft, EFI, await_reports};
 use crate::disk_copy::{cancelable, write_images};
 use crate::host::{Node, image_problem, look};
 
-async fn open(files: Vec<Input>) -> Result<Package> {
-    let package = tasks::blocking(|| Package::open(files))
-        .await?
-        .map_err(image_problem)?;
-    if package.disks.is_empty() {
-        return Err(
-            problem!(Refused, "the OVF descriptor attaches no disk to its VM")
-                .next("import the disk files instead"),
-        );
-    }
-    Ok(package)
+/// A VM's files, and what its boot disk shows.
+struct Guest {
+    package: Package,
+    partitions: Partitions,
+    /// The path of its UEFI boot loader.
+    loader: Option<String>,
+    /// The order of the disks is not that of a descriptor or of the user.
+    has_chosen_order: bool,
 }
 
-/// Checks the files, and proposes a VM for them.
-pub(crate) async fn plan(node: &Node, files: Vec<Input>) -> Result<ImportPlan> {
-    let named = files
-        .iter()
-        .find(|file| file.name.ends_with(".ovf"))
-        .or_else(|| files.first());
-    let name = named.map_or("", |file| &file.name);
-    let name = cluster_name(name.rsplit_once('.').map_or(name, |(stem, _)| stem));
-    let Package {
-        hardware,
-        disks,
-        unused,
-        ..
-    } = open(files).await?;
-    let partitions = match disks.first() {
-        Some((_, Some(image))) => Partitions::read(
-            &Box::pin(Source::Image(image).head(Partitions::BYTES))
-                .await
-                .map_err(image_problem)?,
-        ),
-        _ => Partitions::default(),
-    };
+impl Guest {
+    async fn open(node: &Node, files: Files, vm: Option<String>) -> Result<Self> {
+        let mut package = tasks::blocking(move || Package::open(&files, vm.as_deref()))
+            .await?
+            .map_err(image_problem)?;
+        let (mut first, mut bootable, hardware) = (None, Vec::new(), &mut package.hardware);
+        let count = if hardware.is_ordered { 1 } else { usize::MAX };
+        for (index, (_, image)) in package.disks.iter().enumerate().take(count) {
+            let Some(image) = image else { continue };
+            let partitions = Partitions::read(
+                &node
+                    .image_head(Source::Image(image), Partitions::BYTES)
+                    .await?,
+            );
+            first.get_or_insert(partitions);
+            if partitions.is_bootable && (hardware.uefi != Some(true) || partitions.efi.is_some()) {
+                bootable.push((index, image, partitions));
+            }
+        }
+        let (index, partitions, loader) = match bootable[..] {
+            [(_, a, _), (_, b, _), ..] if package.is_discovered => {
+                return Err(problem!(
+                    Refused,
+                    "{} and {} both have a boot loader, so one may be an old copy or another VM",
+                    a.input.name,
+                    b.input.name
+                )
+                .next("name the disk files, boot disk first"));
+            }
+            [(index, image, partitions), ..] => (
+                index,
+                partitions,
+                vm_image::find_loader(image, partitions).await,
+            ),
+            [] => (0, first.unwrap_or_default(), None),
+        };
+        if let Some(buses) = hardware.buses.get_mut(..=index) {
+            buses.rotate_right(1);
+        }
+        package.disks[..=index].rotate_right(1);
+        let has_chosen_order = index > 0 || (package.is_discovered && package.disks.len() > 1);
+        Ok(Self {
+            package,
+            partitions,
+            loader,
+            has_chosen_order,
+        })
+    }
+
+    /// The loader for which the VM's new EFI disk needs a boot entry.
+    fn boot_entry(&self, vm: &NewVm) -> Option<&str> {
+        let has_disk = vm.machine.firmware == Firmware::Uefi && vm.machine.variables.is_none();
+        self.loader
+            .as_deref()
+            .filter(|loader| has_disk && *loader != DEFAULT_LOADER)
+    }
+
+    /// Checks the VM, and adds the imported disks to it.
+    fn draft(&self, node: &Node, mut vm: NewVm) -> Result<Draft> {
+        look(node, |state| check_addresses(state, &vm.machine.cards))?;
+        vm.new_disks
+            .splice(0..0, self.package.disks.iter().map(|(size, _)| *size));
+        Draft::new(node, vm)
+    }
+}
+
+/// Checks the files, and compares the `chosen` VM or a proposed one with them.
+pub(crate) async fn plan(
+    node: &Node,
+    files: Files,
+    source_vm: Option<String>,
+    chosen: Option<Box<NewVm>>,
+) -> Result<ImportPlan> {
+    let guest = Box::pin(Guest::open(node, files, source_vm)).await?;
     await_reports(node).await;
-    let mut vm = NewVm::named(name);
-    vm.machine.offline = true;
-    let uefi = hardware.uefi.unwrap_or(partitions.needs_uefi);
-    vm.machine.firmware = if uefi { Firmware::Uefi } else { Firmware::Bios };
-    vm.machine.processors = hardware.cpus.unwrap_or(PROCESSORS);
-    vm.machine.memory = hardware.memory.unwrap_or(MEMORY);
-    vm.machine.cards = look(node, |state| cards(state, &hardware));
-    vm.os = (hardware.windows || partitions.windows).then_some(Os::Windows);
-    (vm.secure_boot, vm.tpm) = (hardware.secure_boot, hardware.tpm && uefi);
-    let warnings = [
-        (
-            hardware.tpm,
-            "the contents of the TPM cannot be imported; a guest with BitLocker will ask for its recovery key",
-        ),
-        (
-            hardware.nics.iter().any(|nic| nic.address.is_none()),
-            "the OVF descriptor does not include all MAC addresses; a NIC without one gets a new address",
-        ),
-    ];
-    let disks = disks.iter().map(|(size, image)| ImageDisk {
+    let (vm, warnings) = match chosen {
+        Some(vm) => {
+            let mut connected = NewVm::clone(&vm);
+            connected
+                .machine
+                .cards
+                .retain(|card| !card.bridge.is_empty());
+            guest.draft(node, connected)?.check(node)?;
+            let warnings = look(node, |state| {
+                network_warnings(state, &vm.machine.name, &vm.machine.cards)
+            });
+            (*vm, warnings)
+        }
+        None => (look(node, |state| proposal::vm(state, &guest)), Vec::new()),
+    };
+    let report = report::compare(&guest, &Draft::with_preset(vm.clone()));
+    let disks = guest.package.disks.iter().map(|(size, image)| ImageDisk {
         name: image
             .as_ref()
             .map(|image| image.input.name.clone())
@@ -78,49 +127,35 @@ pub(crate) async fn plan(node: &Node, files: Vec<Input>) -> Result<ImportPlan> {
             .to_owned(),
         size: *size,
     });
-    let warnings = warnings
-        .into_iter()
-        .filter(|(applies, _)| *applies)
-        .map(|(_, text)| text.to_owned());
-    let unused = unused.iter().map(|name| {
-        format!("{name} is not imported: the OVF descriptor does not attach it as a disk")
-    });
     Ok(ImportPlan {
         vm,
         disks: disks.collect(),
-        warnings: warnings.chain(unused).collect(),
+        warnings: [&report.changed[..], &report.dropped, &warnings].concat(),
+        networks: guest
+            .package
+            .hardware
+            .nics
+            .iter()
+            .map(|nic| nic.network.clone())
+            .collect(),
+        report,
     })
 }
 
-/// Connects each NIC to the bridge with its network's name, or the VM's only network to the cluster's only bridge.
-/// Bare disk images get one NIC on that bridge.
-fn cards(state: &State, hardware: &Hardware) -> Vec<NewCard> {
-    let nodes = state
-        .nodes
-        .values()
-        .filter_map(|node| node.capacity.as_ref());
-    let bridges =
-        std::collections::BTreeSet::from_iter(nodes.flat_map(|capacity| &capacity.bridges));
-    let mut pairs = hardware.nics.windows(2);
-    let is_obvious = bridges.len() == 1 && pairs.all(|pair| pair[0].network == pair[1].network);
-    let default = [Nic::default()];
-    let is_bare = hardware.memory.is_none() && hardware.nics.is_empty();
-    let nics = if is_bare && is_obvious {
-        &default[..]
-    } else {
-        &hardware.nics
-    };
-    let cards = nics.iter().map(|nic| NewCard {
-        bridge: bridges
-            .iter()
-            .find(|bridge| is_obvious || ***bridge == nic.network)
-            .map(ToString::to_string)
-            .unwrap_or_default(),
-        address: nic.address.map(Mac),
-        model: None,
-        vlan: None,
-    });
-    cards.collect()
+/// The contents of an EFI disk with a boot entry.
+async fn efi_image(loader: String) -> Result<Image> {
+    tasks::blocking(move || {
+        let variables = vm::firmware::variables_for(&loader).map_err(|error| {
+            problem!(
+                Refused,
+                "cannot create a UEFI boot entry on this node: {error}"
+            )
+        })?;
+        Input::of_bytes("the UEFI boot entry", &variables)
+            .and_then(Image::open)
+            .map_err(image_problem)
+    })
+    .await?
 }
 
 /// Refuses a second import of one VM onto the same network.
@@ -154,7 +189,14 @@ fn network_warnings(state: &State, vm: &str, cards: &[NewCard]) -> Vec<String> {
             .is_empty()
             .then(|| format!("VM {vm} has no NIC; add one with `sanctum vm nic add`")),
     );
-    for NewCard { bridge, .. } in cards {
+    for (number, NewCard { bridge, vlan, .. }) in cards.iter().enumerate() {
+        if bridge.is_empty() {
+            warnings.push(format!(
+                "NIC {number} needs a bridge: add `--network NAME=BRIDGE`"
+            ));
+            continue;
+        }
+        warnings.extend(vlan.map(|tag| format!("NIC {number} is in VLAN {tag}, so the VM starts only if bridge {bridge} filters VLANs")));
         let nodes = state.nodes.values().filter(|node| {
             node.capacity
                 .as_ref()
@@ -173,30 +215,41 @@ fn network_warnings(state: &State, vm: &str, cards: &[NewCard]) -> Vec<String> {
 /// Creates the VM. It exists only once all its disks are complete and match the manifest.
 pub(crate) async fn run(
     node: &Node,
-    files: Vec<Input>,
-    mut vm: NewVm,
+    files: Files,
+    source_vm: Option<String>,
+    vm: NewVm,
     running: &Running,
 ) -> Result<()> {
-    look(node, |state| check_addresses(state, &vm.machine.cards))?;
-    running.warn(look(node, |state| {
-        network_warnings(state, &vm.machine.name, &vm.machine.cards)
-    }));
     running.step("checking the files");
+    let guest = cancelable(running, Box::pin(Guest::open(node, files, source_vm))).await?;
+    let vm = Draft::with_preset(vm);
+    let report = report::compare(&guest, &vm);
+    let warnings = look(node, |state| {
+        network_warnings(state, &vm.machine.name, &vm.machine.cards)
+    });
+    running.warn([report.changed, report.dropped, warnings].concat());
+    let efi = match guest.boot_entry(&vm) {
+        Some(loader) => Some(efi_image(loader.to_owned()).await?),
+        None => None,
+    };
+    let created = Box::pin(guest.draft(node, vm)?.create(node, Lock::None, running)).await?;
     let Package {
         disks, checksums, ..
-    } = cancelable(running, open(files)).await?;
-    vm.new_disks
-        .splice(0..0, disks.iter().map(|(size, _)| *size));
-    let created = Box::pin(Draft::new(node, vm)?.create(node, Lock::None, running)).await?;
+    } = guest.package;
     let images = disks
         .iter()
         .zip(&created.disks)
         .filter_map(|((_, image), (_, disk))| Some((image.as_ref()?, disk)));
-    let images = images.collect();
+    let efi_disk = created
+        .disks
+        .iter()
+        .find(|(resource, _)| resource == EFI)
+        .map(|(_, disk)| disk);
+    let images = images.chain(efi.as_ref().zip(efi_disk)).collect();
     let write = Box::pin(write_images(node, &created.operation, images, running));
     let verify = async {
-        for checksum in checksums {
-            checksum.verify().await.map_err(image_problem)?;
+        for (checksum, file) in checksums {
+            checksum.verify(file).await.map_err(image_problem)?;
         }
         Ok(())
     };

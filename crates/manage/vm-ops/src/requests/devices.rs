@@ -1,7 +1,7 @@
 //! Requests about the disks, NICs and CD-ROM drives of VMs.
 
 use api::Result;
-use api::machine::NewCard;
+use api::machine::{CloudInit, NewCard};
 use api::task::{ObjectType, Task, TaskKind};
 use api::vm_devices::{AddVmDisk, MoveVmDisk, ResizeVmDisk, SetVmCdrom, SetVmNic};
 use changes::{By, Names};
@@ -71,7 +71,7 @@ pub async fn add_nic(ops: VmOps, by: By, vm: String, body: NewCard) -> Result<Ta
     start(&ops, by, &vm, "add a NIC to", move |vm| vm.add_nic(body))
 }
 
-/// Changes the bridge or VLAN of the NIC with this number or MAC address.
+/// Changes the bridge, VLAN or link state of the NIC with this number or MAC address.
 #[boxed::future]
 pub async fn set_nic(ops: VmOps, by: By, names: Names, body: SetVmNic) -> Result<Task> {
     let (vm, nic) = names;
@@ -92,6 +92,21 @@ pub async fn remove_nic(ops: VmOps, by: By, names: Names) -> Result<Task> {
 pub async fn set_cdrom(ops: VmOps, by: By, vm: String, body: SetVmCdrom) -> Result<Task> {
     start(&ops, by, &vm, "change the disc of", move |vm| {
         vm.set_cdrom(body)
+    })
+}
+
+/// Replaces the cloud-init configuration of a stopped VM.
+#[boxed::future]
+pub async fn set_cloud_init(ops: VmOps, by: By, vm: String, body: CloudInit) -> Result<Task> {
+    let task = task_on(
+        TaskKind::Change,
+        ObjectType::Vm,
+        &vm,
+        "change the cloud-init configuration of VM",
+    );
+    ops.spawn(by, task, |node, running| async move {
+        Box::pin(crate::create::set_cloud_init(&node, &vm, &body, &running)).await?;
+        Ok(format!("changed the cloud-init configuration of VM {vm}; the guest applies it at its next start"))
     })
 }
 

@@ -1,19 +1,21 @@
 //! Requests that import and export VMs, and about the ISO library.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use api::cluster::RoleText;
 use api::task::ObjectType::{ClusterDisk, Vm};
 use api::task::{Task, TaskKind};
 use api::vm_images::{
-    ExportFiles, ExportImport, ImageFiles, ImportCheck, ImportPlan, Iso, NewImport, NewIso,
-    cluster_name,
+    ExportFiles, ExportImport, ImageFiles, ImportCheck, ImportPlan, ImportSource, Iso, NewImport,
+    NewIso, cluster_name,
 };
 use api::{Result, problem};
 use changes::By;
 use cluster::Command;
+use tasks::NewTask;
 
-use crate::images::{exports, import, isos};
+use crate::images::{exports, import, isos, prepare};
 use crate::service::{VmOps, task_on};
 use crate::{database, goal, look};
 
@@ -44,21 +46,49 @@ pub async fn check_import(ops: VmOps, check: ImportCheck) -> Result<()> {
     database::choose(&node, check.pool.as_deref()).map(drop)
 }
 
+/// Downloads, verifies and unpacks the files of an import into `directory`.
+pub fn prepare_import(
+    ops: &VmOps,
+    by: &By,
+    source: ImportSource,
+    directory: PathBuf,
+) -> Result<Task> {
+    let (uploads, user) = (ops.uploads.clone(), by.caller.name.clone());
+    let task = NewTask::new(
+        &user,
+        TaskKind::Verify,
+        Vec::new(),
+        "prepare the files of an import".to_owned(),
+    );
+    ops.tasks.spawn(task, |running| async move {
+        let own = running.clone();
+        let work =
+            tasks::blocking(move || prepare::run(&uploads, &user, &source, &directory, &own));
+        crate::disk_copy::cancelable(&running, work).await?
+    })
+}
+
 /// Checks uploaded images, and proposes a VM for them.
 #[boxed::future]
 pub async fn plan_import(ops: VmOps, by: By, files: ImageFiles) -> Result<ImportPlan> {
-    let files = ops.uploads.inputs(&by.caller.name, &files.uploads)?;
-    import::plan(&ops.node()?, files).await
+    let unpacked = ops.uploads.files(&by.caller.name, &files.uploads).await?;
+    Box::pin(import::plan(
+        &ops.node()?,
+        unpacked,
+        files.source_vm,
+        files.vm,
+    ))
+    .await
 }
 
 /// Creates a VM from uploaded images.
 #[boxed::future]
 pub async fn import_vm(ops: VmOps, by: By, new: NewImport) -> Result<Task> {
     let (uploads, name) = (ops.uploads.clone(), new.vm.machine.name.clone());
-    let files = uploads.inputs(&by.caller.name, &new.uploads)?;
+    let files = uploads.files(&by.caller.name, &new.uploads).await?;
     let task = task_on(TaskKind::Import, Vm, &name, "import VM");
     ops.spawn(by, task, |node, running| async move {
-        import::run(&node, files, new.vm, &running).await?;
+        Box::pin(import::run(&node, files, new.source_vm, new.vm, &running)).await?;
         uploads.forget(&new.uploads);
         Ok(format!("imported VM {name}"))
     })

@@ -294,6 +294,10 @@ impl Guests for Model {
         Err(problem!(Refused, "the model has no NBD server"))
     }
 
+    async fn image_head(&self, _: Source<'_>, _: u64) -> Result<Vec<u8>> {
+        Ok(Vec::new())
+    }
+
     async fn write(&self, _: Source<'_>, to: &Disk, _: Epoch, _: Progress<'_>) -> Result<()> {
         self.fill(to, "image".to_owned()).await
     }

@@ -4,6 +4,9 @@ use super::{CONVERT, check_size, encrypted};
 use crate::error::Result;
 use crate::input::{Input, be};
 
+pub(super) const MAGIC: &[u8] = b"QFI\xfb";
+const BACKING_FORMAT: u64 = 0xe279_2aca;
+
 const CORRUPT: u64 = 1 << 1;
 const DATA_FILE: u64 = 1 << 2;
 const SUBCLUSTERS: u64 = 1 << 4;
@@ -11,6 +14,32 @@ const SUBCLUSTERS: u64 = 1 << 4;
 const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
 const ZERO: u64 = 1;
+
+/// The name of the backing file, and whether that is declared raw.
+pub(super) fn backing(input: &Input) -> Result<Option<(String, bool)>> {
+    let header = input.read(0, 104)?;
+    let offset = be(&header, 8, 8);
+    if offset == 0 {
+        return Ok(None);
+    }
+    let name =
+        String::from_utf8_lossy(&input.read(offset, be(&header, 16, 4).min(1023))?).into_owned();
+    let mut at = if be(&header, 4, 4) == 2 {
+        72
+    } else {
+        be(&header, 100, 4)
+    };
+    // Header extensions precede the name, in the first cluster.
+    while at < offset.min(2 << 20) {
+        let extension = input.read(at, 11)?;
+        match be(&extension, 0, 4) {
+            0 => break,
+            BACKING_FORMAT => return Ok(Some((name, extension.ends_with(b"\x03raw")))),
+            _ => at += 8 + be(&extension, 4, 4).next_multiple_of(8),
+        }
+    }
+    Ok(Some((name, false)))
+}
 
 /// Returns the virtual size.
 pub(super) fn check(input: &Input) -> Result<u64> {
@@ -25,12 +54,7 @@ pub(super) fn check(input: &Input) -> Result<u64> {
             ));
         }
     };
-    if be(&header, 8, 8) != 0 {
-        return Err(input.refuse(
-            "is a differencing disk: it refers to a backing file",
-            CONVERT,
-        ));
-    }
+
     if features & DATA_FILE != 0 {
         return Err(input.refuse("refers to another file for its data", CONVERT));
     }

@@ -1,117 +1,235 @@
-//! VMDK: the single-file kinds, `monolithicSparse` and `streamOptimized`.
+//! VMDK: a descriptor, either inside its only extent or in a text file that names its extents.
 
-use super::{check_size, differencing, encrypted};
+mod sparse;
+
+use std::collections::BTreeMap;
+
+use super::{Links, check_size, differencing, encrypted, vdi};
 use crate::error::Result;
-use crate::input::{Input, le};
+use crate::files::{Files, Match};
+use crate::input::{Input, decode, le, settings};
 use crate::limits;
 
-const COMPRESSED: u64 = 1 << 16;
-const DIRECTORY_IN_FOOTER: u64 = u64::MAX;
+const CONSOLIDATE: &str = "import the VM's whole folder; or delete its snapshots in VMware, or export it as an OVF or OVA";
+const NO_PARENT: u32 = u32::MAX;
 
-const CONSOLIDATE: &str = "delete the VM's snapshots in VMware, or export the VM as an OVF or OVA";
-const JOIN: &str = "join the files with `qemu-img convert -O qcow2 DISK.vmdk DISK.qcow2`, or export the VM as an OVA";
-
-/// A field that counts sectors, in bytes.
-fn bytes(header: &[u8], offset: usize) -> u64 {
-    le(header, offset, 8).saturating_mul(512)
+/// A line such as `RW 2048 FLAT "disk-flat.vmdk" 0`.
+#[derive(Clone, Debug)]
+pub(crate) struct Extent {
+    sectors: u64,
+    kind: String,
+    name: String,
+    first_sector: u64,
 }
 
-/// Checks a sparse extent, and returns its virtual size.
-pub(super) fn check(input: &Input) -> Result<u64> {
-    let mut header = input.read(0, 512)?;
-    let descriptor = input.read(
-        bytes(&header, 28),
-        bytes(&header, 36).min(limits::TEXT_BYTES_MAX),
-    )?;
-    let descriptor = String::from_utf8_lossy(&descriptor);
-    let extents = extents(input, descriptor.split('\0').next().unwrap_or_default())?;
-    // Without a capacity, QEMU would open the files that the descriptor names.
-    if extents.len() > 1 || bytes(&header, 12) == 0 {
-        return Err(input.refuse("refers to other files for its data", JOIN));
-    }
-    if extents.is_empty() {
-        return Err(input.refuse("is only one part of a split VMDK", JOIN));
-    }
-    if le(&header, 56, 8) == DIRECTORY_IN_FOOTER {
-        header = input.read(input.len.saturating_sub(1024), 512)?;
-        if !header.starts_with(b"KDMV") {
-            return Err(input.truncated("the VMDK footer is missing"));
-        }
-    }
-    let size = check_size(input, bytes(&header, 12))?;
-    let (grain, entries) = (bytes(&header, 20), le(&header, 44, 4));
-    if !(512..=1 << 30).contains(&grain) || !(1..=512).contains(&entries) {
-        return Err(input.damaged("invalid VMDK header"));
-    }
-    let directory = input.read(bytes(&header, 56), size.div_ceil(grain * entries) * 4)?;
-    // The sector and the disk offset of the last grain in the file.
-    let (mut last, mut table_bytes) = ((0, 0), 0);
-    for (table, index) in directory.chunks(4).map(|entry| le(entry, 0, 4)).zip(0..) {
-        if table > 1 {
-            // Bounds the work if many entries point to one table.
-            table_bytes += entries * 4;
-            input.require(0, table_bytes)?;
-            for (entry, number) in input
-                .read(table * 512, entries * 4)?
-                .chunks(4)
-                .zip(index * entries..)
-            {
-                last = last.max((le(entry, 0, 4), number * grain));
+/// A checked descriptor whose data is in other files.
+#[derive(Clone, Debug)]
+pub(crate) struct Split {
+    cids: [u32; 2],
+    pub(crate) extents: Vec<(Extent, Input)>,
+}
+
+impl Split {
+    /// A descriptor with other paths for the extents. `qemu-img` never sees the original text.
+    pub(crate) fn descriptor(&self, paths: &[String]) -> String {
+        let [cid, parent] = self.cids;
+        let lines = self.extents.iter().zip(paths).map(|((extent, _), path)| {
+            let Extent {
+                sectors,
+                kind,
+                first_sector,
+                ..
+            } = extent;
+            match kind.as_str() {
+                "FLAT" | "VMFS" => format!("RW {sectors} FLAT \"{path}\" {first_sector}\n"),
+                _ => format!("RW {sectors} {kind} \"{path}\"\n"),
             }
-        }
+        });
+        format!(
+            "version=1\nCID={cid:08x}\nparentCID={parent:08x}\ncreateType=\"vmfs\"\n{}",
+            String::from_iter(lines)
+        )
     }
-    // 0 and 1 stand for grains of zeros.
-    if let (sector @ 2.., offset) = last {
-        let len = match le(&header, 8, 4) & COMPRESSED {
-            0 => grain.min(size.saturating_sub(offset)),
-            _ => 12 + le(&input.read(sector * 512, 12)?, 8, 4),
+}
+
+pub(super) struct Descriptor {
+    settings: BTreeMap<String, String>,
+    extents: Vec<Extent>,
+    is_embedded: bool,
+}
+
+fn extent(line: &str) -> Option<Extent> {
+    let mut parts = line.split(['"', '“', '”']);
+    let mut words = parts.next()?.split_whitespace().skip(1);
+    Some(Extent {
+        sectors: words.next()?.parse().ok()?,
+        kind: words.next()?.to_uppercase(),
+        name: parts.next().unwrap_or_default().to_owned(),
+        first_sector: parts
+            .next()
+            .and_then(|rest| rest.split_whitespace().next())
+            .map_or(Ok(0), str::parse)
+            .ok()?,
+    })
+}
+
+impl Descriptor {
+    /// The descriptor of a VMDK, or `None` for another file.
+    pub(super) fn of(input: &Input) -> Result<Option<Self>> {
+        let header = input.head(512)?;
+        let is_embedded = header.starts_with(b"KDMV");
+        let text = if is_embedded {
+            let len = sparse::bytes(&header, 36).min(limits::TEXT_BYTES_MAX);
+            decode(&input.read(sparse::bytes(&header, 28), len)?)
+        } else if input.len <= 256 << 10 {
+            input.text()?
+        } else {
+            return Ok(None);
         };
-        input.require(sector * 512, len)?;
+        let settings = settings(&text);
+        if !is_embedded && !settings.contains_key("createtype") {
+            return Ok(None);
+        }
+        // A line that is skipped could be an extent, whose loss would shift the data after it.
+        let lines = text.lines().map(user_text::trim).filter(|line| {
+            !line.is_empty()
+                && !line.starts_with('#')
+                && !line
+                    .split('"')
+                    .next()
+                    .is_some_and(|start| start.contains('='))
+        });
+        let extents = match is_embedded {
+            true => lines.filter_map(extent).collect(),
+            false => lines
+                .map(|line| {
+                    extent(line).ok_or_else(|| input.damaged(format!("invalid line {line:?}")))
+                })
+                .collect::<Result<_>>()?,
+        };
+        Ok(Some(Self {
+            settings,
+            extents,
+            is_embedded,
+        }))
     }
-    Ok(size)
-}
 
-/// The extent lines of a descriptor without a parent or encryption.
-fn extents<'a>(input: &Input, descriptor: &'a str) -> Result<Vec<&'a str>> {
-    let lines = descriptor.lines().map(str::trim);
-    for (key, value) in lines.clone().filter_map(|line| line.split_once('=')) {
-        let value = value.trim_matches([' ', '"']);
-        match key.trim() {
-            "parentFileNameHint" if !value.is_empty() => {
-                return Err(differencing(input, CONSOLIDATE));
-            }
-            "parentCID" if !value.eq_ignore_ascii_case("ffffffff") => {
-                return Err(differencing(input, CONSOLIDATE));
-            }
-            key if key.starts_with("encryption") => return Err(encrypted(input)),
-            _ => {}
+    pub(super) fn links(&self) -> Links {
+        let number =
+            |key: &str| u128::from_str_radix(&self.settings.get(key)?.replace('-', ""), 16).ok();
+        let cid = |key: &str| u32::try_from(number(key)?).ok();
+        let extents = self.extents.iter().filter(|_| !self.is_embedded);
+        Links {
+            parent: self
+                .settings
+                .get("parentfilenamehint")
+                .filter(|name| !name.is_empty())
+                .cloned(),
+            extents: extents.map(|extent| extent.name.clone()).collect(),
+            cid: cid("cid"),
+            parent_cid: cid("parentcid"),
+            uuids: (
+                number("ddb.uuid.image").unwrap_or(0),
+                number("ddb.uuid.parent").unwrap_or(0),
+            ),
+            ..Links::default()
         }
     }
-    Ok(lines
-        .filter(|line| line.starts_with("RW ") || line.starts_with("RDONLY "))
-        .collect())
+
+    /// An image with a parent becomes the extent of a descriptor with these CIDs, which names no parent to `qemu-img`.
+    fn check_embedded(
+        &self,
+        input: &Input,
+        cids: Option<[u32; 2]>,
+    ) -> Result<(u64, Option<Split>)> {
+        if self.extents.len() != 1 {
+            return Err(input.refuse(
+                "is only one part of a split VMDK",
+                "import its descriptor, with all parts in the same folder",
+            ));
+        }
+        let size = sparse::check(input)?;
+        let extent = Extent {
+            sectors: size / 512,
+            kind: "SPARSE".to_owned(),
+            name: String::new(),
+            first_sector: 0,
+        };
+        let extents = vec![(extent, input.clone())];
+        Ok((size, cids.map(|cids| Split { cids, extents })))
+    }
+
+    /// Checks all extents, and returns the virtual size.
+    pub(super) fn check(self, files: &Files, input: &Input) -> Result<(u64, Option<Split>)> {
+        let links = self.links();
+        let parent_cid = links.parent_cid.unwrap_or(NO_PARENT);
+        if self
+            .settings
+            .keys()
+            .any(|key| key.starts_with("encryption"))
+        {
+            return Err(encrypted(input));
+        }
+        if links.parent.is_none() && (parent_cid != NO_PARENT || links.uuids.1 != 0) {
+            return Err(differencing(
+                input,
+                if links.uuids.1 == 0 {
+                    CONSOLIDATE
+                } else {
+                    vdi::MERGE
+                },
+            ));
+        }
+        let cids = [links.cid.unwrap_or(0), parent_cid];
+        if self.is_embedded {
+            return self.check_embedded(input, links.parent.map(|_| cids));
+        }
+        if self.extents.len() > limits::FILES_MAX {
+            return Err(input.refuse(
+                format!("has more than {} extents", limits::FILES_MAX),
+                super::CONVERT,
+            ));
+        }
+        let (mut size, mut extents) = (0, Vec::new());
+        for extent in self.extents {
+            let len = check_size(input, extent.sectors.saturating_mul(512))?;
+            let file = files.find(input, &extent.name, Match::Path);
+            let found = match extent.kind.as_str() {
+                "FLAT" | "VMFS" => file
+                    .clone()?
+                    .require(extent.first_sector.saturating_mul(512), len)
+                    .map(|()| len)?,
+                "VMFSSPARSE" if links.parent.is_none() => {
+                    return Err(differencing(input, CONSOLIDATE));
+                }
+                "SPARSE" | "VMFSSPARSE" => sparse::check(file.clone()?)?,
+                "SESPARSE" => sparse::check_space_efficient(file.clone()?)?,
+                other => {
+                    return Err(input.refuse(
+                        format!("has an extent of the unsupported type {other}"),
+                        "copy the disk on the source host with `vmkfstools -i DISK.vmdk COPY.vmdk -d thin`",
+                    ));
+                }
+            };
+            if found != len {
+                return Err(input.damaged(format!(
+                    "its extent {} holds {found} bytes instead of {len}",
+                    extent.name
+                )));
+            }
+            super::check_raw_part(input, file.clone()?)?;
+            size += len;
+            extents.push((extent, file?.clone()));
+        }
+
+        Ok((size, Some(Split { cids, extents })))
+    }
 }
 
-/// Refuses descriptor files, and ESXi's delta and SEsparse files.
-pub(super) fn refuse_other_kinds(input: &Input, head: &[u8]) -> Result<()> {
-    if head.starts_with(b"COWD") || le(head, 0, 8) == 0xcafe_babe {
-        return Err(differencing(input, CONSOLIDATE));
+/// Refuses ESXi's delta and SEsparse files without their descriptor.
+pub(super) fn refuse_delta(input: &Input, head: &[u8]) -> Result<()> {
+    match head.starts_with(b"COWD") || le(head, 0, 8) == sparse::SPACE_EFFICIENT {
+        true => Err(differencing(input, CONSOLIDATE)),
+        false => Ok(()),
     }
-    if input.len > head.len() as u64 {
-        return Ok(());
-    }
-    let text = input.text()?;
-    if !text.contains("Disk DescriptorFile") && !text.contains("createType") {
-        return Ok(());
-    }
-    let next_step = match extents(input, &text)?[..] {
-        [only] if only.contains("-flat.vmdk") => {
-            format!("import {} instead", only.split('"').nth(1).unwrap_or(only))
-        }
-        _ => JOIN.to_owned(),
-    };
-    Err(input.refuse(
-        "is only a descriptor: it refers to other files for its data",
-        next_step,
-    ))
 }

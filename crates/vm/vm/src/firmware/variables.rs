@@ -1,4 +1,4 @@
-//! OVMF's store of authenticated UEFI variables (EDK II, `VariableFormat.h`), as far as Secure Boot keys need it.
+//! OVMF's store of authenticated UEFI variables (EDK II, `VariableFormat.h`), as far as Secure Boot keys and a boot entry need it.
 
 /// The store follows the firmware volume's header. These are the offsets of its header, its size and its first variable.
 const STORE: usize = 0x48;
@@ -112,9 +112,62 @@ pub(super) fn is_secure_boot_template(image: &[u8]) -> bool {
 pub(super) fn with_keys_of(template: &[u8], current: &[u8]) -> Option<Vec<u8>> {
     let (keys, end) = parse(template)?;
     let others = parse(current)?.0.into_iter().filter(|one| !one.is_key());
+    let all = keys.into_iter().filter(Variable::is_key).chain(others);
+    assemble(template, end, all.map(|one| one.bytes))
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    text.encode_utf16()
+        .chain([0])
+        .flat_map(u16::to_le_bytes)
+        .collect()
+}
+
+/// A nonvolatile variable of the UEFI specification.
+fn global(name: &str, data: &[u8]) -> Option<Vec<u8>> {
+    const GUID: u128 = 0x61dfe48b_ca93d211_aa0d00e0_98032b8c;
+    const ATTRIBUTES: u8 = 7;
+    let (name, mut bytes) = (
+        utf16(name),
+        [&START[..], &[LIVE[0], 0, ATTRIBUTES]].concat(),
+    );
+    bytes.resize(NAME_SIZE, 0);
+    for len in [name.len(), data.len()] {
+        bytes.extend(u32::try_from(len).ok()?.to_le_bytes());
+    }
+    Some([&bytes[..], &GUID.to_be_bytes(), &name, data].concat())
+}
+
+/// A flash image whose only variables make the firmware look for `loader` on all disks.
+pub(super) fn with_boot_entry(template: &[u8], loader: &str) -> Option<Vec<u8>> {
+    const ACTIVE: [u8; 4] = [1, 0, 0, 0];
+    const FILE_PATH: [u8; 2] = [4, 4];
+    const END: [u8; 4] = [0x7f, 0xff, 4, 0];
+    let path = utf16(loader);
+    let len = u16::try_from(path.len() + 8).ok()?;
+    let option = [
+        &ACTIVE[..],
+        &len.to_le_bytes(),
+        &utf16("Imported boot loader"),
+        &FILE_PATH,
+        &(len - 4).to_le_bytes(),
+        &path,
+        &END,
+    ]
+    .concat();
+    let all = [global("Boot0000", &option)?, global("BootOrder", &[0, 0])?];
+    assemble(template, parse(template)?.1, all.iter().map(Vec::as_slice))
+}
+
+/// A flash image with these variables in the store that ends at `end`.
+fn assemble<'a>(
+    template: &[u8],
+    end: usize,
+    variables: impl Iterator<Item = &'a [u8]>,
+) -> Option<Vec<u8>> {
     let mut image = template[..FIRST].to_vec();
-    for variable in keys.into_iter().filter(Variable::is_key).chain(others) {
-        image.extend(variable.bytes);
+    for variable in variables {
+        image.extend(variable);
         image.resize(image.len().next_multiple_of(4), ERASED);
     }
     (image.len() <= end).then(|| {

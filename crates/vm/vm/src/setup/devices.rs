@@ -1,6 +1,6 @@
 //! The QEMU devices of a VM's disks and NICs.
 
-use cluster::limits::DRIVES_MAX;
+use cluster::limits::SATA_PORTS;
 use cluster::machine::{Bus, Card, HOT_PLUG, Machine, NicModel};
 use serde_json::{Value, json};
 
@@ -13,6 +13,8 @@ const BRIDGE_SLOT: u8 = 0x1d;
 /// which only legacy drivers need.
 const BRIDGE_MEMORY: u64 = 8 << 20;
 const BRIDGE_PORTS: u64 = 4 << 10;
+/// The fixed size of a NIC's boot ROM, twice that of iPXE.
+const ROM_BYTES: u64 = 512 << 10;
 
 impl Setup<'_> {
     pub(super) fn add_disks(&self, all: &mut Words) {
@@ -22,6 +24,17 @@ impl Setup<'_> {
             all.device(&json!({"driver": "pci-bridge", "id": BRIDGE, "addr": at(BRIDGE_SLOT, 0), "chassis_nr": 1,
                                "shpc": true, "msi": "off", "io-reserve": BRIDGE_PORTS,
                                "mem-reserve": BRIDGE_MEMORY, "pref64-reserve": BRIDGE_MEMORY}));
+        }
+        let sata = machine.drives.iter().filter(|drive| drive.bus == Bus::Sata);
+        let last = sata.map(|drive| drive.number).chain(machine.cdroms()).max();
+        for function in 0..last.unwrap_or(0) / SATA_PORTS {
+            let (id, addr) = (
+                format!("sata{}", function + 1),
+                format!("{}.{function}", at(places::SATA, 0)),
+            );
+            all.device(
+                &json!({"driver": "ich9-ahci", "id": id, "addr": addr, "multifunction": true}),
+            );
         }
         for drive in &machine.drives {
             if let Some(served) = self.disks.get(&drive.number) {
@@ -54,8 +67,7 @@ pub(crate) fn disk_node(name: &str, bus: Bus, served: &Served) -> Value {
 
 pub(crate) fn drive_device(machine: &Machine, number: u8, bus: Bus, has_medium: bool) -> Value {
     let (node, optical) = (node_name(number), bus == Bus::Optical);
-    // Disks boot first, or a system would be installed again and again.
-    let turn = u16::from(number) + if optical { u16::from(DRIVES_MAX) } else { 0 } + 1;
+    let turn = machine.boot_index(number, bus);
     // A disk error pauses the guest: the VM may have migrated, and the guest must not see the fence.
     let mut device = json!({"id": drive_id(number), "serial": node, "werror": "stop", "rerror": "stop", "bootindex": turn});
     if has_medium {
@@ -66,7 +78,18 @@ pub(crate) fn drive_device(machine: &Machine, number: u8, bus: Bus, has_medium: 
         return in_slot(machine, device, at(places::DRIVES, number));
     }
     device["driver"] = if optical { "ide-cd" } else { "ide-hd" }.into();
-    device["bus"] = format!("ide.{number}").into();
+    // Without IDE disks, drives 0 and 1 of an i440fx machine are on different channels.
+    let port = if machine.uses(Bus::Ide) {
+        device["unit"] = (number % 2).into();
+        format!("ide.{}", number / 2)
+    } else if number >= SATA_PORTS {
+        format!("sata{}.{}", number / SATA_PORTS, number % SATA_PORTS)
+    } else if machine.is_i440fx() {
+        format!("ide.{}", number % 2)
+    } else {
+        format!("ide.{number}")
+    };
+    device["bus"] = port.into();
     device
 }
 
@@ -83,13 +106,19 @@ pub(crate) fn netdev(number: u8, tap: &str) -> Value {
 }
 
 pub(crate) fn nic_device(machine: &Machine, card: &Card) -> Value {
-    let driver = match card.model {
-        NicModel::Virtio => "virtio-net-pci",
-        NicModel::E1000e => "e1000e",
+    let (driver, rom) = match card.model {
+        NicModel::Virtio => ("virtio-net-pci", "efi-virtio.rom"),
+        NicModel::E1000e => ("e1000e", "efi-e1000e.rom"),
+        NicModel::E1000 => ("e1000", "efi-e1000.rom"),
+        NicModel::Vmxnet3 => ("vmxnet3", "efi-vmxnet3.rom"),
     };
-    // No ROM: its size would be part of the machine, and differs between releases of QEMU.
+    // The size of a ROM is part of the machine, and differs between releases of QEMU. Only network boot needs one.
     let mut device = json!({"driver": driver, "id": nic_id(card.number), "netdev": netdev_id(card.number), "romfile": "",
                             "mac": card.address.to_string()});
+    if let Some(index) = machine.nic_boot_index(card.number) {
+        (device["romfile"], device["romsize"]) = (rom.into(), ROM_BYTES.into());
+        device["bootindex"] = index.into();
+    }
     // A guest that uses UDP segmentation offload cannot migrate to a host before Linux 6.2.
     if card.model.is_virtio() && machine.hardware >= Some(1) && offers_uso(&machine.kind) {
         for feature in ["host_uso", "guest_uso4", "guest_uso6"] {

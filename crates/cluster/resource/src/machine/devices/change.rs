@@ -262,6 +262,7 @@ impl Work<'_> {
         let (mut monitor, _turn) = self.monitor().await?;
         self.record_nic(card)?;
         tap::reconnect(&self.vm.tap(card.number), card).await?;
+        hotplug::set_link(&mut monitor, card).await?;
         Ok(monitor.ask(&ANNOUNCEMENT).await.map(drop)?)
     }
 

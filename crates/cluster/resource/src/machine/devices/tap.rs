@@ -52,6 +52,10 @@ pub(super) async fn create(tap: &str, user: User) -> Result<(), Trouble> {
 
 /// Connects a tap interface that is in no bridge. A tagged port stays down until it is in its VLAN and no other.
 pub(super) async fn connect(tap: &str, card: &Card) -> Result<(), Trouble> {
+    if card.disconnected {
+        // Outside a bridge, an interface that is up would connect the guest to the host itself.
+        return run("ip", &["link", "set", tap, "down"]).await.map(drop);
+    }
     let bridge = check_bridge(card).await?;
     // A bridge takes the lowest MTU and the lowest MAC address of its ports.
     let (mtu, address) = (
@@ -96,8 +100,10 @@ pub(super) async fn connect(tap: &str, card: &Card) -> Result<(), Trouble> {
 
 /// Moves a tap interface to a NIC's network. Leaving the old bridge clears the port's VLANs.
 pub(super) async fn reconnect(tap: &str, card: &Card) -> Result<(), Trouble> {
-    check_bridge(card).await?;
-    run("ip", &["link", "set", tap, "nomaster"]).await?;
+    if !card.disconnected {
+        check_bridge(card).await?;
+    }
+    run("ip", &["link", "set", tap, "down", "nomaster"]).await?;
     connect(tap, card).await
 }
 

@@ -1,7 +1,7 @@
 //! Operations on the devices of a running or stopped VM.
 
 use super::{Delete, Operation, Patch, Post, Put, govern, operations};
-use crate::machine::NewCard;
+use crate::machine::{CloudInit, NewCard};
 use crate::view::Task;
 use crate::vm_devices::{AddVmDisk, MoveVmDisk, ResizeVmDisk, SetVmCdrom, SetVmNic};
 
@@ -20,12 +20,14 @@ operations! {
     cancel_vm_disk_move(role: &str) -> Task = govern(Delete, "/cluster/machines/{role}/disk-move");
     /// Add a NIC to a VM
     add_vm_nic(role: &str) body(NewCard) -> Task = govern(Post, "/cluster/machines/{role}/nics");
-    /// Change the bridge or VLAN of the NIC with this number or MAC address
+    /// Change the bridge, VLAN or link state of the NIC with this number or MAC address
     set_vm_nic(role: &str, nic: &str) body(SetVmNic) -> Task = govern(Patch, "/cluster/machines/{role}/nics/{nic}");
     /// Remove the NIC with this number or MAC address
     remove_vm_nic(role: &str, nic: &str) -> Task = govern(Delete, "/cluster/machines/{role}/nics/{nic}");
     /// Change or remove the disc of a CD-ROM drive
     set_vm_cdrom(role: &str) body(SetVmCdrom) -> Task = govern(Put, "/cluster/machines/{role}/cdrom");
+    /// Replace the cloud-init configuration of a stopped VM
+    set_vm_cloud_init(role: &str) body(CloudInit) -> Task = govern(Put, "/cluster/machines/{role}/cloud-init");
     /// Give a VM the latest hardware revision at its next start
     upgrade_vm_hardware(role: &str) -> Task = govern(Post, "/cluster/machines/{role}/upgrade");
 }

@@ -4,8 +4,8 @@ use super::{Delete, Get, Operation, Post, Put, action, get, operations};
 use crate::cluster::RoleText;
 use crate::view::Task;
 use crate::vm_images::{
-    ChunkQuery, ExportFiles, ExportImport, ImageFiles, ImportCheck, ImportPlan, Iso, NewImport,
-    NewIso, NewUpload, Upload,
+    ChunkQuery, ExportFiles, ExportImport, ImageFiles, ImportCheck, ImportPlan, ImportSource, Iso,
+    NewImport, NewIso, NewUpload, Upload,
 };
 
 operations! {
@@ -19,6 +19,8 @@ operations! {
     remove_upload(upload: &str) -> () = action(Delete, "/uploads/{upload}");
     /// Check the name and the pool of an import
     check_import() body(ImportCheck) -> () = action(Post, "/cluster/imports/check").dry_run();
+    /// Download, verify and unpack the files to import
+    prepare_import() body(ImportSource) -> Task = action(Post, "/cluster/imports/prepare");
     /// Check the files to import
     plan_import() body(ImageFiles) -> ImportPlan = action(Post, "/cluster/imports/plan").dry_run();
     /// Import a VM

@@ -26,6 +26,7 @@ pub(super) const BRIDGE: Key = same("bridge");
 pub(super) const MAC: Key = ("mac", "address");
 pub(super) const MODEL: Key = same("model");
 pub(super) const VLAN: Key = same("vlan");
+pub(super) const DISCONNECTED: Key = same("disconnected");
 
 /// The settings of every role.
 pub(super) const ROLE: &[Key] = &[
@@ -50,6 +51,8 @@ pub(super) const RESOURCE: &[Key] = &[
 /// The hardware of a VM, apart from its disks and NICs.
 pub(super) const MACHINE: &[Key] = &[
     UUID,
+    same("bios-uuid"),
+    same("boot"),
     ("machine-type", "kind"),
     same("hardware"),
     CPU_MODEL,

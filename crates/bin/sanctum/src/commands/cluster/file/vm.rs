@@ -36,6 +36,8 @@ pub(super) fn read(
             false => before.features.clone(),
         },
         hardware: before.hardware,
+        bios_uuid: before.bios_uuid.clone(),
+        boot: before.boot.clone(),
         generation_id: before.generation_id.clone(),
         ..blank(before.identity.clone())
     };
@@ -77,6 +79,8 @@ fn blank(identity: String) -> Machine {
         screen: true,
         local_time: false,
         hardware: None,
+        bios_uuid: None,
+        boot: Vec::new(),
         secure_boot: false,
         tpm: None,
         hyperv: false,
@@ -161,7 +165,7 @@ fn drives(
 
 /// Reads `[[nics]]`. A NIC that the VM already has keeps its number and MAC address by default.
 fn cards(sections: Vec<Section<'_>>, before: &[Card]) -> Result<Vec<Card>, Invalid> {
-    let (mut nics, mut numbers) = (Vec::<(String, Option<Mac>, _, _)>::new(), Vec::new());
+    let (mut nics, mut numbers) = (Vec::<(String, Option<Mac>, _, _, _)>::new(), Vec::new());
     for mut section in sections {
         let bridge = decode(section.require(keys::BRIDGE)?)?;
         let model = section.get(keys::MODEL)?.unwrap_or_default();
@@ -170,6 +174,7 @@ fn cards(sections: Vec<Section<'_>>, before: &[Card]) -> Result<Vec<Card>, Inval
             section.get(keys::MAC)?,
             model,
             section.get(keys::VLAN)?,
+            section.get(keys::DISCONNECTED)?.unwrap_or(false),
         ));
         numbers.push(section.get(keys::NUMBER)?);
         section.finish()?;
@@ -186,7 +191,7 @@ fn cards(sections: Vec<Section<'_>>, before: &[Card]) -> Result<Vec<Card>, Inval
         nics[index].1.is_none()
     });
     let cards = nics.into_iter().zip(fill(numbers));
-    let cards = cards.map(|((bridge, mac, model, vlan), number)| {
+    let cards = cards.map(|((bridge, mac, model, vlan, disconnected), number)| {
         let old = before.iter().find(|old| old.number == number);
         // The cluster replaces the default, all zeros, with a generated address.
         let address = mac.or_else(|| Some(old?.address)).unwrap_or_default();
@@ -196,6 +201,7 @@ fn cards(sections: Vec<Section<'_>>, before: &[Card]) -> Result<Vec<Card>, Inval
             address,
             model,
             vlan,
+            disconnected,
         }
     });
     Ok(cards.collect())

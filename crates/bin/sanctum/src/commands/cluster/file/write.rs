@@ -85,6 +85,7 @@ fn devices(machine: &Machine, rest: &mut Rest) -> Result<String, Failure> {
                 keys::NUMBER,
                 keys::MODEL,
                 keys::VLAN,
+                keys::DISCONNECTED,
             ],
             card,
         )?;

@@ -1,4 +1,4 @@
-//! The cloud-init options of `vm create`, `vm import` and `vm clone`.
+//! The cloud-init options of `vm create`, `vm import`, `vm clone` and `vm cloud-init`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::input;
 
 #[derive(Args, Debug, Default, PartialEq)]
-pub(super) struct CloudInitOptions {
+pub(crate) struct CloudInitOptions {
     /// Add a cloud-init disk that sets the host name; implied by the other cloud-init options
     #[arg(long, help_heading = HEADING)]
     cloud_init: bool,

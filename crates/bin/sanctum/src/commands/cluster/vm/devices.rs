@@ -6,6 +6,7 @@ use api::vm_devices::{AddVmDisk, MoveVmDisk, ResizeVmDisk, SetVmCdrom, SetVmNic}
 use clap::Subcommand;
 use user_text::size;
 
+use super::cloud_init::CloudInitOptions;
 use super::create::{Reach, card};
 use super::{Context, Failure, images};
 use crate::progress;
@@ -38,6 +39,19 @@ pub(crate) enum Command {
         #[arg(long)]
         pool: Option<String>,
     },
+    /// Replace the cloud-init configuration of a stopped VM
+    ///
+    /// Options that you omit return to their defaults. At its next start, the guest runs cloud-init as a new instance,
+    /// which usually creates new SSH host keys.
+    #[command(
+        after_help = "Examples:\n  sanctum vm cloud-init mail --ssh-key id_ed25519.pub --ip 10.0.1.51/24"
+    )]
+    CloudInit {
+        /// VM name
+        vm: String,
+        #[command(flatten)]
+        options: Box<CloudInitOptions>,
+    },
     /// Give a VM the latest hardware revision, with hot-plug, at its next start
     ///
     /// Virtio disks and NICs get new PCI addresses, so the guest may rename its NICs.
@@ -66,7 +80,7 @@ pub(crate) enum Disk {
         /// Pool for the new disk (default: the only pool)
         #[arg(long, requires = "size")]
         pool: Option<String>,
-        /// Bus; sata needs a stopped VM (default: virtio, or sata for a stopped VM with only SATA disks)
+        /// Bus; sata and ide need a stopped VM (default: virtio, or the bus of all disks of a stopped VM)
         #[arg(long, value_enum)]
         bus: Option<Reach>,
     },
@@ -141,14 +155,52 @@ pub(crate) enum Nic {
         #[arg(long, value_name = "TAG")]
         vlan: Option<u16>,
     },
+    /// Unplug the cable of a NIC
+    #[command(after_help = "Examples:\n  sanctum vm nic disconnect mail 0")]
+    Disconnect(NicName),
+    /// Plug the cable of a NIC in again
+    #[command(after_help = "Examples:\n  sanctum vm nic connect mail 0")]
+    Connect(NicName),
     /// Remove a NIC from a VM
     #[command(after_help = "Examples:\n  sanctum vm nic remove mail 1")]
-    Remove {
-        /// VM name
-        vm: String,
-        /// NIC number or MAC address
-        nic: String,
-    },
+    Remove(NicName),
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct NicName {
+    /// VM name
+    vm: String,
+    /// NIC number or MAC address
+    nic: String,
+}
+
+impl Nic {
+    async fn start(self, client: &api::Client) -> Result<Task, api::ClientError> {
+        let link = |disconnected| SetVmNic {
+            disconnected: Some(disconnected),
+            ..SetVmNic::default()
+        };
+        let (name, set) = match self {
+            Self::Add { vm, nic } => return client.add_vm_nic(&vm, &nic).await,
+            Self::Remove(name) => return client.remove_vm_nic(&name.vm, &name.nic).await,
+            Self::Set {
+                vm,
+                nic,
+                bridge,
+                vlan,
+            } => (
+                NicName { vm, nic },
+                SetVmNic {
+                    bridge,
+                    vlan,
+                    disconnected: None,
+                },
+            ),
+            Self::Disconnect(name) => (name, link(true)),
+            Self::Connect(name) => (name, link(false)),
+        };
+        client.set_vm_nic(&name.vm, &name.nic, &set).await
+    }
 }
 
 impl Command {
@@ -156,18 +208,16 @@ impl Command {
         let client = &context.client;
         let task = match self {
             Self::Disk(command) => command.start(context).await?,
-            Self::Nic(Nic::Add { vm, nic }) => client.add_vm_nic(&vm, &nic).await?,
-            Self::Nic(Nic::Set {
-                vm,
-                nic,
-                bridge,
-                vlan,
-            }) => {
-                client
-                    .set_vm_nic(&vm, &nic, &SetVmNic { bridge, vlan })
-                    .await?
+            Self::Nic(command) => command.start(client).await?,
+            Self::CloudInit { vm, options } => {
+                let config = options.read()?.ok_or_else(|| {
+                    Failure::usage(
+                        "no cloud-init option is given",
+                        "give the whole new configuration, or `--cloud-init` for only a host name",
+                    )
+                })?;
+                client.set_vm_cloud_init(&vm, &config).await?
             }
-            Self::Nic(Nic::Remove { vm, nic }) => client.remove_vm_nic(&vm, &nic).await?,
             Self::Cdrom {
                 vm,
                 iso,

@@ -36,6 +36,9 @@ pub(super) struct Hardware {
     /// Disk bus (default: virtio; sata for Windows)
     #[arg(long, value_enum)]
     bus: Option<Reach>,
+    /// Devices to boot from first, such as cdrom,nic or disk1 (default: disks, then CD-ROM drives)
+    #[arg(long, value_name = "DEVICES", value_parser = boot_order)]
+    boot: Option<BootOrder>,
     /// Memory size, such as 4G (default: 2G; 4G for Windows)
     #[arg(long, value_name = "SIZE", value_parser = size::mebibytes)]
     memory: Option<u32>,
@@ -67,8 +70,10 @@ pub(super) struct Hardware {
 pub(crate) enum Reach {
     /// Fastest; Windows needs the virtio drivers
     Virtio,
-    /// Needs no extra drivers; at most 6 drives, including CD-ROM drives
+    /// Needs no extra drivers
     Sata,
+    /// For old guests; at most 4 drives, including CD-ROM drives
+    Ide,
 }
 
 impl From<Reach> for Bus {
@@ -76,6 +81,7 @@ impl From<Reach> for Bus {
         match reach {
             Reach::Virtio => Self::Virtio,
             Reach::Sata => Self::Sata,
+            Reach::Ide => Self::Ide,
         }
     }
 }
@@ -103,6 +109,9 @@ impl Hardware {
         machine.memory = self.memory.unwrap_or(machine.memory);
         machine.processors = self.processors.unwrap_or(machine.processors);
         machine.bus = self.bus.map_or(machine.bus, Bus::from);
+        if let Some(BootOrder(order)) = &self.boot {
+            machine.boot.clone_from(order);
+        }
         if !self.cards.is_empty() {
             machine.cards.clone_from(&self.cards);
         }
@@ -116,7 +125,26 @@ impl Hardware {
     }
 }
 
-/// Parses `BRIDGE[=MAC][,vlan=TAG][,model=MODEL]`.
+#[derive(Clone, Debug)]
+pub(super) struct BootOrder(pub(super) Vec<String>);
+
+/// Parses a list such as `CD-ROM, net`. The service checks the devices.
+pub(super) fn boot_order(text: &str) -> Result<BootOrder, String> {
+    let text = text
+        .to_lowercase()
+        .replace(['-', ' '], "")
+        .replace("network", "nic")
+        .replace("net", "nic");
+    match text.as_str() {
+        "" => Err("list devices such as cdrom,disk, or use `default`".to_owned()),
+        "default" => Ok(BootOrder(Vec::new())),
+        _ => Ok(BootOrder(
+            text.split([',', ';']).map(str::to_owned).collect(),
+        )),
+    }
+}
+
+/// Parses `BRIDGE[=MAC][,vlan=TAG][,model=MODEL][,disconnected]`.
 pub(super) fn card(text: &str) -> Result<NewCard, String> {
     let mut parts = text.split(',').map(user_text::trim);
     let first = parts.next().unwrap_or_default();
@@ -129,6 +157,7 @@ pub(super) fn card(text: &str) -> Result<NewCard, String> {
         address,
         model: None,
         vlan: None,
+        disconnected: false,
     };
     for part in parts {
         match part.to_lowercase().split_once('=') {
@@ -140,9 +169,12 @@ pub(super) fn card(text: &str) -> Result<NewCard, String> {
             }
             Some(("model", "virtio")) => card.model = Some(NicModel::Virtio),
             Some(("model", "e1000e")) => card.model = Some(NicModel::E1000e),
+            Some(("model", "e1000")) => card.model = Some(NicModel::E1000),
+            Some(("model", "vmxnet3")) => card.model = Some(NicModel::Vmxnet3),
+            None if part.eq_ignore_ascii_case("disconnected") => card.disconnected = true,
             _ => {
                 return Err(format!(
-                    "unknown NIC option {part:?}: use vlan=TAG, model=virtio or model=e1000e"
+                    "unknown NIC option {part:?}: use vlan=TAG, disconnected, or model= with virtio, e1000e, e1000 or vmxnet3"
                 ));
             }
         }

@@ -56,6 +56,9 @@ pub(in super::super) fn told_machine(role: &RoleText) -> Vec<(&'static str, Stri
         ("graphics", screen.to_owned()),
         ("machine type", machine.kind.clone()),
     ];
+    let boot = Some(machine.boot.join(", ")).filter(|order| !order.is_empty());
+    fields.extend(boot.map(|order| ("boot order", order)));
+    fields.extend(machine.bios_uuid.clone().map(|id| ("BIOS UUID", id)));
     let revision = machine.hardware;
     fields.extend(revision.map(|number| ("hardware", format!("revision {number}"))));
     let kept = machine.memory_on.as_ref();
@@ -93,6 +96,7 @@ fn describe_nic(card: &Card) -> String {
     let mut details = vec![card.address.to_string()];
     details.extend((!card.model.is_virtio()).then(|| word(card.model)));
     details.extend(card.vlan.map(|tag| format!("VLAN {tag}")));
+    details.extend(card.disconnected.then(|| "disconnected".to_owned()));
     format!("{}: {} ({})", card.number, card.bridge, details.join(", "))
 }
 

@@ -12,9 +12,9 @@ use super::{Context, Failure};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create a VM from disk images, an OVA or OVF, or an export
+    /// Create a VM from a folder, archive, URL or disk images
     #[command(
-        after_help = "Examples:\n  sanctum vm import mail mail.vhdx data.vhdx --memory 8G --nic br0 --start\n  sanctum vm import wiki wiki.ova"
+        after_help = "Examples:\n  sanctum vm import mail mail.vhdx data.vhdx --memory 8G --nic br0 --start\n  sanctum vm import wiki wiki.ova\n  sanctum vm import db /mnt/datastore/db --network \"VM Network=br0\" --dry-run"
     )]
     Import(Box<import::Import>),
     /// Write a stopped VM's definition and disks (as qcow2) to a directory

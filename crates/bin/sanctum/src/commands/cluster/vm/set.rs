@@ -9,6 +9,7 @@ use clap::Args;
 use super::super::file::random_uuid;
 use super::super::role::define::{self, Place};
 use super::create::{Reach, card};
+use super::hardware::{BootOrder, boot_order};
 use super::has::{disk_of, machine_of};
 use super::on_off;
 use crate::cli::Context;
@@ -38,6 +39,9 @@ struct Changes {
     /// CPU model that all nodes support, such as EPYC-v4
     #[arg(long = "cpu-model", alias = "model")]
     model: Option<String>,
+    /// Devices to boot from first, such as cdrom,nic or disk1; `default` tries disks, then CD-ROM drives
+    #[arg(long, value_name = "DEVICES", value_parser = boot_order)]
+    boot: Option<BootOrder>,
     /// Attach this cluster disk; repeatable
     #[arg(long = "add-disk", value_name = "DISK")]
     disks: Vec<String>,
@@ -118,6 +122,9 @@ impl Changes {
         machine.processors = self.processors.unwrap_or(machine.processors);
         machine.screen = self.screen.unwrap_or(machine.screen);
         machine.local_time = self.local_time.unwrap_or(machine.local_time);
+        if let Some(BootOrder(order)) = &self.boot {
+            machine.boot.clone_from(order);
+        }
         if let Some(model) = &self.model {
             machine.model.clone_from(model);
         }
@@ -216,6 +223,7 @@ impl Changes {
             address,
             model,
             vlan,
+            disconnected,
         } in &self.cards
         {
             let taken: Vec<u8> = machine.cards.iter().map(|card| card.number).collect();
@@ -226,6 +234,7 @@ impl Changes {
                 address: address.unwrap_or_default(),
                 model: model.unwrap_or_default(),
                 vlan: *vlan,
+                disconnected: *disconnected,
             });
         }
         Ok(())

@@ -100,19 +100,17 @@ impl Export {
                 .create_new(true)
                 .mode(0o600)
                 .open(self.directory.join(&name));
-            file.map(|file| LocalFile {
-                name,
-                file,
-                size: 0,
-            })
-            .map_err(failed)
+            file.map(|file| LocalFile::new(name, file, 0))
+                .map_err(failed)
         };
         let (client, text, (disks, names)) =
             (&context.client, file::shortest(&role)?, disk_files(&role));
+        // Until it is renamed, this file keeps `vm import` from taking the directory for a folder of complete disks.
+        files.push(create(format!("{DEFINITION}.part"))?);
         for name in names {
             files.push(create(name)?);
         }
-        let task = with_uploads(client, files, async |ids| {
+        let task = with_uploads(client, &files[1..], async |ids| {
             let export = ExportFiles {
                 role,
                 disks: disks.into_iter().zip(ids).collect(),
@@ -120,13 +118,13 @@ impl Export {
             progress::follow(client, client.export_vm(&self.vm, &export).await?).await
         })
         .await?;
-        let mut definition = create(DEFINITION.to_owned())?;
+        let (mut definition, part) = (&*files[0].file, self.directory.join(&files[0].name));
         let written = definition
-            .file
             .write_all(text.as_bytes())
-            .and_then(|()| definition.file.sync_all());
-        files.push(definition);
-        written.map_err(failed)?;
+            .and_then(|()| definition.sync_all());
+        written
+            .and_then(|()| fs::rename(part, self.directory.join(DEFINITION)))
+            .map_err(failed)?;
         // Some network file systems cannot sync a directory.
         let _ = File::open(&self.directory).and_then(|directory| directory.sync_all());
         Ok(task)

@@ -7,6 +7,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::vm_images::NewUpload;
@@ -25,11 +26,29 @@ const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// An open file.
 pub(super) struct LocalFile {
     pub(super) name: String,
-    pub(super) file: File,
+    pub(super) file: Arc<File>,
     pub(super) size: u64,
+    directory: String,
+    optional: bool,
+}
+
+impl From<vm_image::Input> for LocalFile {
+    fn from(input: vm_image::Input) -> Self {
+        Self {
+            name: input.name,
+            file: input.file,
+            size: input.len,
+            directory: input.directory,
+            optional: input.optional,
+        }
+    }
 }
 
 impl LocalFile {
+    pub(super) fn new(name: String, file: File, size: u64) -> Self {
+        vm_image::Input::new(name, file.into(), size).into()
+    }
+
     /// Opens a file or block device for reading.
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let failed = |error| Failure::local(format!("cannot read {}", path.display()), &error);
@@ -42,15 +61,8 @@ impl LocalFile {
         }
         let mut file = File::open(path).map_err(failed)?;
         let size = file.seek(SeekFrom::End(0)).map_err(failed)?;
-        Ok(Self {
-            name: path
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned(),
-            file,
-            size,
-        })
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        Ok(Self::new(name.into_owned(), file, size))
     }
 
     /// Up to `len` bytes at `offset`.
@@ -95,6 +107,8 @@ async fn send(client: &Client, files: &[LocalFile], ids: &mut Vec<String>) -> Re
             name: file.name.clone(),
             size: file.size,
             local: is_local(client),
+            directory: file.directory.clone(),
+            optional: file.optional,
         };
         let started = client.add_upload(&new).await?;
         ids.push(started.id.clone());

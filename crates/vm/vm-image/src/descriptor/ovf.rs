@@ -1,9 +1,10 @@
 //! Reads an OVF descriptor (DMTF DSP0243) with the extensions of VMware and VirtualBox.
 //!
-//! Namespaces differ between OVF versions and producers, so only local names count.
+//! Namespaces differ between OVF versions and producers, so only local names count, in any letter case.
 
 use roxmltree::{Document, Node};
 
+use super::{Described, Disk, Hardware, Nic, mac};
 use crate::error::Result;
 use crate::input::Input;
 use crate::limits;
@@ -14,49 +15,36 @@ const ETHERNET: &str = "10";
 const DISK_DRIVE: &str = "17";
 const LOGICAL_DISK: &str = "31";
 
-/// The hardware that a descriptor specifies.
-#[derive(Clone, Debug, Default)]
-pub struct Hardware {
-    /// Number of vCPUs.
-    pub cpus: Option<u16>,
-    /// Memory in MiB.
-    pub memory: Option<u32>,
-    /// Whether the firmware is UEFI.
-    pub uefi: Option<bool>,
-    /// Secure Boot is on.
-    pub secure_boot: bool,
-    /// The VM has a TPM.
-    pub tpm: bool,
-    /// The guest is Windows.
-    pub windows: bool,
-    /// NICs.
-    pub nics: Vec<Nic>,
-}
+const IDE: &str = "5";
+const OTHER_CONTROLLER: &str = "20";
+const OPTICAL: [&str; 2] = ["15", "16"];
+/// Kinds that are imported or replaced. 6 is a SCSI controller, and 24 a graphics adapter.
+const REPLACED: [&str; 9] = [
+    CPU,
+    MEMORY,
+    ETHERNET,
+    DISK_DRIVE,
+    LOGICAL_DISK,
+    IDE,
+    OTHER_CONTROLLER,
+    "6",
+    "24",
+];
 
-/// A NIC of a descriptor.
-#[derive(Clone, Debug, Default)]
-pub struct Nic {
-    /// The name of its network.
-    pub network: String,
-    /// MAC address.
-    pub address: Option<[u8; 6]>,
-}
-
-pub(crate) enum Disk {
-    File { href: String, len: Option<u64> },
-    Blank(u64),
+fn is_false(text: &str) -> bool {
+    text.eq_ignore_ascii_case("false") || text == "0"
 }
 
 fn elements<'a>(parent: Node<'a, 'a>, name: &'static str) -> impl Iterator<Item = Node<'a, 'a>> {
     parent
         .descendants()
-        .filter(move |node| node.tag_name().name() == name)
+        .filter(move |node| node.tag_name().name().eq_ignore_ascii_case(name))
 }
 
 /// An attribute, or "" without it.
 fn attribute<'a>(node: Node<'a, 'a>, name: &str) -> &'a str {
     node.attributes()
-        .find(|found| found.name() == name)
+        .find(|found| found.name().eq_ignore_ascii_case(name))
         .map_or("", |found| found.value().trim())
 }
 
@@ -64,8 +52,28 @@ fn attribute<'a>(node: Node<'a, 'a>, name: &str) -> &'a str {
 fn text<'a>(node: Node<'a, 'a>, name: &str) -> &'a str {
     let child = node
         .children()
-        .find(|child| child.tag_name().name() == name);
+        .find(|child| child.tag_name().name().eq_ignore_ascii_case(name));
     child.and_then(|child| child.text()).map_or("", str::trim)
+}
+
+/// The name of a device in messages.
+fn label<'a>(item: Node<'a, 'a>) -> &'a str {
+    let names = [
+        "ElementName",
+        "Caption",
+        "Description",
+        "ResourceSubType",
+        "ResourceType",
+    ]
+    .map(|name| text(item, name));
+    names
+        .into_iter()
+        .find(|name| !name.is_empty())
+        .unwrap_or_default()
+}
+
+fn position(item: Node<'_, '_>) -> Option<u32> {
+    text(item, "AddressOnParent").parse().ok()
 }
 
 /// The bytes of a quantity in units such as `byte * 2^20` or `MegaBytes`.
@@ -127,20 +135,22 @@ struct Descriptor<'a> {
     items: Vec<Node<'a, 'a>>,
 }
 
-/// Returns the hardware, and the disks in boot order.
-pub(crate) fn read(input: &Input) -> Result<(Hardware, Vec<Disk>)> {
+/// Returns the VMs, each with its disks in boot order.
+pub(super) fn read(input: &Input) -> Result<Vec<Described<'_>>> {
     let xml = input.text()?;
     if is_too_deep(&xml) {
         return Err(input.damaged("its XML elements are nested too deeply"));
     }
-    let document = Document::parse(xml.trim().trim_end_matches('\0'));
+    let document = Document::parse(xml.trim());
     let document = document.map_err(|error| input.damaged(format!("invalid XML: {error}")))?;
     let root = document.root_element();
     let systems = Vec::from_iter(elements(root, "VirtualSystem"));
-    let [system] = systems[..] else {
-        let next_step = "export one VM at a time, or import only the disk files";
-        return Err(input.refuse(format!("describes {} VMs", systems.len()), next_step));
-    };
+    if !(1..=limits::FILES_MAX).contains(&systems.len()) {
+        return Err(input.refuse(
+            format!("describes {} VMs", systems.len()),
+            "export the VM in OVF 1.0 or later, or import only the disk files",
+        ));
+    }
     let configuration = elements(root, "Configuration")
         .min_by_key(|one| !matches!(attribute(*one, "default"), "true" | "1"));
     let configuration = configuration.map(|one| attribute(one, "id"));
@@ -149,21 +159,80 @@ pub(crate) fn read(input: &Input) -> Result<(Hardware, Vec<Disk>)> {
         (only.is_empty() || only.split_whitespace().any(|id| Some(id) == configuration))
             && !matches!(attribute(*item, "bound"), "min" | "max")
     };
-    let section = elements(system, "VirtualHardwareSection").take(1);
-    let items = section
-        .flat_map(|section| section.children())
-        .filter(applies)
-        .collect();
-    let descriptor = Descriptor {
-        input,
-        root,
-        system,
-        items,
-    };
-    Ok((descriptor.hardware()?, descriptor.disks()?))
+    let vms = systems.into_iter().map(|system| {
+        let section = elements(system, "VirtualHardwareSection").take(1);
+        let items = section
+            .flat_map(|section| section.children())
+            .filter(applies)
+            .collect();
+        let name = Some(text(system, "Name")).filter(|name| !name.is_empty());
+        Described {
+            input,
+            name: name.unwrap_or_else(|| attribute(system, "id")).to_owned(),
+            content: Descriptor {
+                input,
+                root,
+                system,
+                items,
+            }
+            .content(),
+        }
+    });
+    Ok(vms.collect())
 }
 
 impl<'a> Descriptor<'a> {
+    fn content(&self) -> Result<(Hardware, Vec<Disk>)> {
+        let mut hardware = self.hardware()?;
+        let disks = self.disks(&mut hardware)?;
+        self.list_dropped(&mut hardware);
+        Ok((hardware, disks))
+    }
+
+    fn list_dropped(&self, hardware: &mut Hardware) {
+        let devices = self
+            .items
+            .iter()
+            .copied()
+            .filter(|item| !text(*item, "ResourceType").is_empty());
+        for item in devices.take(limits::FILES_MAX) {
+            let kind = text(item, "ResourceType");
+            if OPTICAL.contains(&kind) {
+                if !text(item, "HostResource").is_empty() {
+                    hardware.omit(format!("the disc in {:?}", label(item)));
+                }
+            } else if !REPLACED.contains(&kind)
+                && !["vmware.vtpm", "vmware.vmci"].contains(&text(item, "ResourceSubType"))
+            {
+                hardware.omit(format!("device {:?}", label(item)));
+            }
+        }
+        let attached = Vec::from_iter(
+            elements(self.root, "HostResource")
+                .filter_map(|node| node.text()?.trim().rsplit('/').next()),
+        );
+        for disk in elements(self.root, "Disk").take(limits::FILES_MAX) {
+            if !["diskId", "fileRef"]
+                .iter()
+                .any(|key| attached.contains(&attribute(disk, key)))
+            {
+                hardware.omit(format!("the detached disk {:?}", attribute(disk, "diskId")));
+            }
+        }
+        for (element, what) in [
+            (
+                "Property",
+                "the list of OVF properties, with which an appliance configures itself,",
+            ),
+            ("Annotation", "the annotation"),
+            ("Configuration", "the choice of other deployment sizes"),
+        ] {
+            if elements(self.root, element).next().is_some() {
+                hardware.omit(what);
+            }
+        }
+    }
+
     fn items(&self, kind: &'static str) -> impl Iterator<Item = Node<'a, 'a>> {
         let all = self.items.iter().copied();
         all.filter(move |item| text(*item, "ResourceType") == kind)
@@ -204,7 +273,7 @@ impl<'a> Descriptor<'a> {
         let uefi = firmware.map(|firmware| firmware.contains("efi"));
         let secure_boot = vmware("bootOptions.efiSecureBootEnabled")
             .or_else(|| vmware("uefi.secureBoot.enabled"));
-        let mut os = elements(self.system, "OperatingSystemSection")
+        let os = elements(self.system, "OperatingSystemSection")
             .flat_map(|os| {
                 [
                     attribute(os, "osType"),
@@ -212,8 +281,8 @@ impl<'a> Descriptor<'a> {
                     text(os, "Description"),
                 ]
             })
-            .map(str::to_lowercase);
-        Ok(Hardware {
+            .filter(|name| !name.is_empty());
+        let mut hardware = Hardware {
             cpus: self.quantity(CPU, "number of CPUs", |count, _| count.parse().ok())?,
             memory: self.quantity(MEMORY, "memory size", |size, units| {
                 bytes(size, units, 1 << 20)?
@@ -228,9 +297,26 @@ impl<'a> Descriptor<'a> {
                 .iter()
                 .any(|item| text(*item, "ResourceSubType") == "vmware.vtpm")
                 || virtualbox("TrustedPlatformModule").is_some_and(|kind| kind != "none"),
-            windows: os.any(|name| name.starts_with("win") || name.contains("windows")),
+            os: Vec::from_iter(os).join(" ").to_lowercase(),
             nics: self.nics()?,
-        })
+            is_ordered: true,
+            ..Hardware::default()
+        };
+        let machine = elements(self.system, "Hardware").chain(elements(self.system, "Machine"));
+        let machine = machine
+            .map(|node| attribute(node, "uuid").to_owned())
+            .find(|uuid| !uuid.is_empty());
+        let version = elements(self.system, "VirtualSystemType").find_map(|node| {
+            node.text()?
+                .trim()
+                .strip_prefix("vmx-")?
+                .get(..2)?
+                .parse()
+                .ok()
+        });
+        let uuid = vmware("uuid.bios").or_else(|| vmware("uuid")).or(machine);
+        hardware.set_uuid(&uuid.unwrap_or_default(), version);
+        Ok(hardware)
     }
 
     fn nics(&self) -> Result<Vec<Nic>> {
@@ -238,53 +324,103 @@ impl<'a> Descriptor<'a> {
         let mut adapters = elements(self.system, "Adapter")
             .filter(|adapter| attribute(*adapter, "enabled") == "true");
         let nic = |item| {
-            let address = match (text(item, "Address"), adapters.next()) {
+            let adapter = adapters.next();
+            let address = match (text(item, "Address"), adapter) {
                 ("", Some(adapter)) => attribute(adapter, "MACAddress"),
                 (address, _) => address,
             };
-            let digits = address.replace([':', '-'], "");
-            let address = match (
-                digits.len(),
-                u64::from_str_radix(&digits, 16).map(u64::to_be_bytes),
-            ) {
-                (0, _) | (_, Ok([0, 0, 0, 0, 0, 0, 0, 0])) => None,
-                (12, Ok([_, _, bytes @ ..])) => Some(bytes),
-                _ => {
-                    return Err(self
-                        .input
-                        .damaged(format!("invalid MAC address {address:?}")));
-                }
-            };
+            // For VirtualBox, the connection is only a mode such as "Bridged".
+            let named = adapter.and_then(|adapter| {
+                adapter
+                    .children()
+                    .map(|mode| attribute(mode, "name"))
+                    .find(|name| !name.is_empty())
+            });
             Ok(Nic {
-                network: text(item, "Connection").to_owned(),
-                address,
+                network: named.unwrap_or_else(|| text(item, "Connection")).to_owned(),
+                address: mac(self.input, address)?,
+                model: Some(text(item, "ResourceSubType").to_lowercase())
+                    .filter(|model| !model.is_empty()),
+                vlan: None,
+                disconnected: is_false(text(item, "AutomaticAllocation"))
+                    || adapter.is_some_and(|adapter| is_false(attribute(adapter, "cable"))),
             })
         };
-        self.items(ETHERNET).map(nic).collect()
+        let mut items = Vec::from_iter(self.items(ETHERNET));
+        if items.iter().all(|item| position(*item).is_some()) {
+            items.sort_by_key(|item| position(*item));
+        }
+        items.into_iter().map(nic).collect()
     }
 
-    fn disks(&self) -> Result<Vec<Disk>> {
-        let drives = self.items(DISK_DRIVE).chain(self.items(LOGICAL_DISK));
-        let mut drives =
-            Vec::from_iter(drives.filter(|item| !text(*item, "HostResource").is_empty()));
+    /// The bus and the bus number of a drive's controller.
+    fn controller(&self, drive: Node<'a, 'a>) -> Option<(&'static str, Option<u32>)> {
+        let parent = Some(text(drive, "Parent")).filter(|id| !id.is_empty())?;
+        let item = *self
+            .items
+            .iter()
+            .find(|item| text(**item, "InstanceID") == parent)?;
+        let model = text(item, "ResourceSubType").to_lowercase();
+        let bus = ["virtio", "nvme"]
+            .into_iter()
+            .find(|bus| model.contains(bus));
+        let bus = bus.unwrap_or_else(|| match text(item, "ResourceType") {
+            IDE => "ide",
+            OTHER_CONTROLLER if !model.contains("sas") => "sata",
+            _ => "scsi",
+        });
+        Some((bus, text(item, "Address").parse().ok()))
+    }
+
+    fn disks(&self, hardware: &mut Hardware) -> Result<Vec<Disk>> {
+        let mut drives = Vec::from_iter(self.items(DISK_DRIVE).chain(self.items(LOGICAL_DISK)));
         let controllers = Vec::from_iter(drives.iter().map(|item| text(*item, "Parent")));
+        let buses = Vec::from_iter(drives.iter().map(|item| self.controller(*item).unzip().0));
         let boot = elements(self.system, "BootOrderSection")
             .find(|order| attribute(*order, "type") == "disk");
-        drives.sort_by_key(|item| {
+        drives.sort_by_cached_key(|item| {
+            let (bus, number) = self.controller(*item).unzip();
             (
                 boot.is_none_or(|order| {
                     attribute(order, "instanceId") != text(*item, "InstanceID")
                 }),
+                buses.iter().position(|known| *known == bus),
+                number,
                 controllers
                     .iter()
                     .position(|parent| *parent == text(*item, "Parent")),
-                text(*item, "AddressOnParent").parse::<u32>().ok(),
+                position(*item),
             )
         });
-        drives
-            .into_iter()
-            .map(|item| self.disk(text(item, "HostResource")))
-            .collect()
+        hardware.buses = drives
+            .iter()
+            .map_while(|item| Some(self.controller(*item)?.0))
+            .collect();
+        let mut disks = Vec::new();
+        for item in drives {
+            // vCloud Director gives the size of a blank disk in an attribute.
+            let capacity = elements(item, "HostResource")
+                .find_map(|node| bytes(attribute(node, "capacity"), "", 1 << 20));
+            let size = capacity.or_else(|| {
+                bytes(
+                    text(item, "VirtualQuantity"),
+                    text(item, "AllocationUnits"),
+                    1,
+                )
+            });
+            match (
+                text(item, "HostResource"),
+                size.filter(|size| *size >= 1 << 20),
+            ) {
+                ("", Some(size)) => disks.push(Disk::Blank(size)),
+                ("", None) => hardware.omit(format!(
+                    "drive {:?}, which has neither a file nor a size,",
+                    label(item)
+                )),
+                (reference, _) => disks.push(self.disk(reference)?),
+            }
+        }
+        Ok(disks)
     }
 
     /// Resolves a reference such as `ovf:/disk/vmdisk1`.
@@ -318,14 +454,7 @@ impl<'a> Descriptor<'a> {
         }
         let file = find("File", "id", id)?;
         let href = attribute(file, "href").to_owned();
-        if !matches!(attribute(file, "compression"), "" | "identity")
-            || !attribute(file, "chunkSize").is_empty()
-        {
-            let next_step = "export the VM without `--compress` and `--chunkSize`, or unpack the disk files and import them";
-            return Err(self
-                .input
-                .refuse(format!("stores {href} compressed or in chunks"), next_step));
-        }
+
         Ok(Disk::File {
             href,
             len: attribute(file, "size").parse().ok(),
