@@ -127,11 +127,13 @@ def _peak_memory(site: Site, name: str) -> float:
 
 def measure_sources(_directory: Path, _charts: Path, rounds: int) -> Section:
     """A chain and compressed images, beside the unpacking program followed by `qemu-img convert`."""
-    text = "An 8 GiB disk with 2 GiB of data, in an ESXi folder with two snapshots or in a compressed qcow2 file."
+    text = "An 8 GiB disk with 2 GiB of data, as a packed qcow2 file. The ESXi folder has its first 256 MiB."
     section = Section("VM sources", text, {"time": _TIME, "space": Measure("allocated", "MiB", more=False)}, _PLAIN)
     with _site(xfs=False) as site:
         srv = site.nodes[0].srv
-        sources.esxi(srv / "db", srv / "source")
+        # qemu-img looks up each sector of a VMFS 5 snapshot, so the whole disk would take a quarter of an hour.
+        subprocess.run(["dd", "if=source", "of=part", "bs=1M", "count=256", "conv=sparse"], cwd=srv, check=True)
+        sources.esxi(srv / "db", srv / "part")
         images.convert(srv / "source", srv / "plain.qcow2")
         pack = "head -c 1G source | zstd >small.zst; zstd -q plain.qcow2"
         subprocess.run(["sh", "-ec", pack], cwd=srv, check=True)

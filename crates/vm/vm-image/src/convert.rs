@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -50,7 +51,13 @@ impl Source<'_> {
     #[boxed::future]
     pub async fn write_to(self, socket: &Path, progress: Progress<'_>) -> Result<()> {
         let copy = async {
-            let (mut graph, source) = self.open(Sandbox::new(self.size())).await?;
+            let mut sandbox = Sandbox::new(self.size());
+            if matches!(self, Self::Image(image) if image.split.is_some() && image.parent.is_some())
+            {
+                sandbox.timeout +=
+                    Duration::from_secs(self.size() / limits::SNAPSHOT_SCAN_RATE_MIN);
+            }
+            let (mut graph, source) = self.open(sandbox).await?;
             let file = graph.socket(socket).await?;
             let target = format!("json:{}", json!({ "file": file }));
             convert(

@@ -52,3 +52,6 @@ pub(crate) const OPEN_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Time for each percent of a conversion, in addition to one second for each MiB of that percent.
 pub(crate) const STALL_TIME_MAX: Duration = Duration::from_secs(20 * 60);
+
+/// Bytes per second at which `qemu-img` scans a VMware snapshot, grain by grain, before it reports any progress.
+pub(crate) const SNAPSHOT_SCAN_RATE_MIN: u64 = 4 << 20;
