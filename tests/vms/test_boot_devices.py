@@ -40,7 +40,7 @@ def check_cloud_init(place):
     node = place.nodes[0]
     assert "is not stopped" in refused(node, "vm", "cloud-init", "old", "--cloud-init")
     sanctum(node, "vm", "stop", "old", "--force")
-    (node.srv / "data").write_text("#cloud-config\n" + "# secret\n" * 5000)
+    (node.srv / "data").write_text("#cloud-config\n" + "# secret\n" * 7000)
     sanctum(node, "vm", "cloud-init", "old", "--user-data=/srv/data")
     (node.srv / "data").write_text("#cloud-config\nusers: [")
     assert "not valid YAML" in refused(node, "vm", "cloud-init", "old", "--user-data=/srv/data")

@@ -39,8 +39,11 @@ pub(crate) async fn do_once(
     }
     let (parts, body) = request.into_parts();
     let documents = ["/settings/apply", "/settings/diff", "/cluster/restore"];
-    let most = match documents.iter().any(|end| parts.uri.path().ends_with(end)) {
+    let vms = ["/vm-creations", "/clones", "/imports", "/imports/plan"];
+    let is_among = |ends: &[&str]| ends.iter().any(|end| parts.uri.path().ends_with(end));
+    let most = match is_among(&documents) {
         true => api::limits::SETTINGS_BODY_BYTES_MAX,
+        false if is_among(&vms) => limits::VM_BODY_BYTES_MAX,
         false => api::limits::BODY_BYTES_MAX,
     };
     let body = arrived(body, most).await?;

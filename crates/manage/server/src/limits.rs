@@ -98,6 +98,9 @@ pub(crate) const LISTENERS_TEND: Duration = Duration::from_millis(500);
 /// How long a member may take to tell its log.
 pub(crate) const LOG_TIME: std::time::Duration = std::time::Duration::from_secs(10);
 
+/// A request that can have cloud-init data: two files at their limit, escaped as JSON, and the VM.
+pub(crate) const VM_BODY_BYTES_MAX: usize = 6 * api::machine::CLOUD_INIT_BYTES_MAX;
+
 /// Time for one chunk of an upload to arrive.
 pub(crate) const UPLOAD_CHUNK_TIME_MAX: Duration = Duration::from_secs(100);
 

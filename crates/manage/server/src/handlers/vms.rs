@@ -16,8 +16,9 @@ use crate::middleware::run_to_completion;
 use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
-    let data = backups().merge(snapshots()).merge(images());
-    data.merge(devices()).merge(disks()).merge(lifecycle())
+    let large = images().merge(devices()).merge(lifecycle());
+    let large = large.body_limit(crate::limits::VM_BODY_BYTES_MAX);
+    large.merge(backups()).merge(snapshots()).merge(disks())
 }
 
 fn snapshots() -> Routes {
