@@ -27,14 +27,18 @@ mount -t overlay -o lowerdir=/usr,upperdir=/run/usr/upper,workdir=/run/usr/work 
 mount --bind "$1" /run/source
 mount --bind "$2" /run/programs
 mount -t tmpfs tmp /tmp
+mount -t tmpfs cache /var/cache
 mount -t tmpfs lists /var/lib/apt/lists
 chmod 755 /var/lib/sanctum
 cd /run/units
 for target in default multi-user basic shutdown exit; do printf '[Unit]\nDefaultDependencies=no\n' > $target.target; done
 printf '[Service]\nStandardOutput=append:/srv/log/%%N.log\n' > service.d/log.conf
-for unit in sanctum-san sanctum-node sanctum-witness sanctum-branch sanctum-host postgresql postgresql@ smbd nmbd; do
+for unit in sanctum-san sanctum-node sanctum-witness sanctum-branch sanctum-host sanctum-files@ postgresql postgresql@ smbd nmbd; do
     ln -s /lib/systemd/system/$unit.service .
 done
+ln -s /lib/systemd/system/sanctum-files.socket .
+mkdir sanctum-files@.service.d
+ln -s /dev/null sanctum-files@.service.d/log.conf
 # The kernel identifies a loop device by its file's path, and all hosts share the kernel.
 mkdir -p sanctum-node.service.d /run/sanctum/node
 ln -s "$3/roles" /run/sanctum/node/roles
@@ -50,7 +54,7 @@ cd /run/source
 for program in sanctum sanctumd sanctum-backup; do
     touch /usr/bin/$program; mount --bind /run/programs/$program /usr/bin/$program
 done
-cp systemd/*.service /lib/systemd/system
+cp systemd/*.service systemd/*.socket /lib/systemd/system
 for role in san witness branch; do cat systemd/unprivileged.conf >> /lib/systemd/system/sanctum-$role.service; done
 systemd-sysusers "$PWD/debian/sanctumd.sysusers"
 systemd-tmpfiles --create "$PWD/debian/sanctumd.tmpfiles"

@@ -18,8 +18,12 @@ STORED = "var/lib/sanctum/node var/lib/sanctum/san srv/pool srv/backup"
 
 def record(node, fixtures):
     node.check("sanctum site create office --pool-path /srv/pool")
-    node.check("sanctum vm create mail --disk 1M --memory 64M --offline")
+    node.check("sanctum vm create mail --disk 1M --memory 64M --offline --bus ide --boot disk0")
+    node.check("sanctum vm nic add mail br0,model=vmxnet3 && sanctum vm nic disconnect mail 0")
+    node.check("sanctum vm disk limit mail 0 --iops 500 && sanctum vm tag mail --add office && sanctum vm notes mail text")
     node.check("sanctum site add-repository nas --path /srv/backup --password-file phrase")
+    node.check("sanctum vm backup run mail")
+    node.check("sanctum vm schedule create nightly tag:office --repository nas --every day --prove-every week --paused true")
     node.check("sanctum site backup set nas --passphrase-file phrase")
     node.check("systemctl stop sanctum-node sanctum-san")
     node.check(f"tar -cJf {ARCHIVE} --sparse -C / {STORED} && cd / && rm -r {STORED}")
@@ -44,3 +48,7 @@ def test_a_site_at_level_8_opens(site):
     assert query(node, "site backup show")["repository"] == "nas"
     node.check("sanctum backup get-config cluster:office stored.backup")
     node.check("sanctum cluster restore stored.backup --check --passphrase-file phrase")
+    assert query(node, "vm schedule list")[0]["schedule"]["prove"] == "week"
+    node.check("sanctum vm restore mail copy")
+    for vm in query(node, "vm list"):
+        assert (vm["tags"], vm["notes"], vm["machine"]["drives"][0]["limits"]["iops"]) == (["office"], "text", 500)

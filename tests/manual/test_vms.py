@@ -1,13 +1,15 @@
 """The pages about pools and virtual machines."""
 
 import json
+import tarfile
 
 import pytest
 
 from harness import wait
 from manual import pages
 from manual.test_cluster import owner
-from vms import images, sources
+from guest import appliance
+from vms import file_systems, images, sources
 from vms.secure_boot import provide_template
 
 SECONDS = 60
@@ -75,7 +77,7 @@ def test_long_vms(site, node):
     wait_for_guest(site, "mail")
     assert (owner(site, "mail"), counted(site, "mail")[1]) == ("node2", 1)
     site.follow(commands[commands.index(migration) + 1 :])
-    assert owner(site, "web")
+    assert owner(site, "intranet")
     assert owner(site, "db")
 
 
@@ -131,3 +133,21 @@ def test_long_backup(site, node, pool):
     site.follow(pages.commands("vm-backup"))
     assert 0 < counted(site, "mail-test")[0] < counted(site, "mail")[0]
     assert sorted(backup["vm"] for backup in query(node, "vm backup list")) == ["mail", "mail", "mail-test"]
+
+
+def test_long_file_restore(site, node, pool, tmp_path):
+    san = site.host("san1")
+    appliance.copy_kernel(san.home / "kernel")
+    san.check("cp -r kernel/lib/modules /usr/lib && chmod -R a+rX /usr/lib/modules")
+    site.follow(pages.starting("backup", "install -d", "(umask", "sanctum backup repository create"))
+    site.follow(pages.starting("vm-backup", "sanctum pool set"))
+    file_systems.build(node.home / "mail.raw", tmp_path, 0)
+    node.check("sanctum vm import mail mail.raw --memory 64M && sanctum vm backup run mail")
+    *commands, close = pages.commands("file-restore")
+    site.follow(commands)
+    with tarfile.open(node.home / "etc.tar") as archive:
+        assert archive.extractfile("./hosts").read() == (node.home / "hosts").read_bytes() == b"sda1"
+    root = "/proc/$(pgrep -f ^[^\\ ]*qemu-system)/root"
+    san.check(f"test -d {root}/usr && ! test -e {root}/srv -o -e {root}/var/lib/sanctum -o -e {root}/run/sanctum/san/api.sock")
+    site.follow([close])
+    wait.until("the reader ends", lambda: "qemu" not in san.check("ps -eo comm"), SECONDS)

@@ -46,7 +46,8 @@ def check(place, source, *disks, options=()):
 
 def check_esxi(place, raw):
     node = place.nodes[0]
-    folder = sources.esxi(node.srv / "db", raw, guestOS="freebsd-64", sound_present="TRUE", **SECOND_NIC)
+    keys = {"guestOS": "freebsd-64", "sound_present": "TRUE", "annotation": "Payroll|0D|0AAsk first", **SECOND_NIC}
+    folder = sources.esxi(node.srv / "db", raw, **keys)
     qemu_img("compare", "-F", "raw", folder / "db-000002.vmdk", raw)
     report = ask(node, "vm", "import", "db", "/srv/db", "--dry-run", "--cpus=2")["report"]
     assert {f"BIOS UUID: {sources.UUID}", "NIC 1 link: disconnected"} <= set(report["kept"])
@@ -56,6 +57,7 @@ def check_esxi(place, raw):
     assert_clean(node)
     sanctum(node, "vm", "import", "db", "/srv/db", f"--network=dmz={BRIDGE},vlan=7")
     assert_holds(place, "db-disk0", raw)
+    assert ask(node, "vm", "show", "db")["notes"] == "Payroll\nAsk first"
     vm = hardware(node, "db")
     assert vm["bios-uuid"] == sources.UUID != vm["identity"]
     nics = [(card["model"], card.get("vlan"), card.get("disconnected")) for card in vm["cards"]]
@@ -89,6 +91,9 @@ def check_hyper_v(place, raw, data):
         child = child.rename(disks / name)
         for source in ("/srv/mail", "/srv/mail/Virtual Hard Disks/system.vhdx"):
             assert "Merge-VHD" in refused(node, "vm", "import", "x", source)
+    (disks / "Checkpoints").mkdir()
+    child.rename(disks / "Checkpoints" / child.name)
+    assert "Merge-VHD" in refused(node, "vm", "import", "x", "/srv/mail/Virtual Hard Disks/system.vhdx")
 
 
 def check_downloads(place, raw):
@@ -167,6 +172,9 @@ def check_chains(place, raw):
     )
     check(place, "/srv/desktop/a.vmdk", node.srv / "expected")
     assert "import vm.qcow2 for the current state" in refused(node, "vm", "import", "x", "/srv/kvm/vm.snap1")
+    shell(node.srv, "mkdir gold; cd gold; cp ../source base.img; qemu-img create -f qcow2 -b base.img -F raw web.qcow2")
+    assert "web.qcow2 is based on" in sanctum(node, "vm", "import", "x", "/srv/gold/base.img", "--dry-run").stderr
+    check(place, "/srv/gold/base.img", raw)
 
 
 def check_ovf(place, raw, data):

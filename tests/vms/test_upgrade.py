@@ -8,7 +8,8 @@ import pytest
 from cluster.clustered import ask, sanctum, status
 from cluster.test_saving import FILLED, has_memory
 from harness import programs, wait
-from vms.protection import SMALL, grant_repository, read, write
+from vms import changing, images
+from vms.protection import SMALL, grant_repository, hardware, read, write
 from vms.site import disk_file, pool_disks, pooled, refused
 from vms.test_slow_work import filling_guest
 
@@ -92,3 +93,21 @@ def test_long_a_power_off_discards_saved_memory_on_both_releases(context):
                 sanctum(new, "vm", "stop", "guest", "--force")
             sanctum(new, "vm", "start", "guest")
             assert has_memory(old) != force
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("preset", ["linux", "windows"])
+def test_long_a_vm_has_the_same_hardware_on_both_releases(context, preset):
+    if not (previous := os.environ.get("SANCTUM_PREVIOUS")):
+        pytest.skip("SANCTUM_PREVIOUS is not set")
+    with pooled(context, secure_boot=False, programs=Path(previous)) as place:
+        new, old = place.nodes
+        images.iso(new.srv / "disc.iso")
+        changing.start_counter(place, f"--os={preset}", "--iso=/srv/disc.iso", f"--preferred-owner={old.label}")
+        before = hardware(old, changing.VM)
+        upgrade(place, new)
+        for node in (new, old, new):
+            sanctum(node, "vm", "migrate", changing.VM, node.label, seconds=180)
+            assert (changing.keeps_writing(place), hardware(node, changing.VM)) == (1, before)
+        for words in (["tag", changing.VM, "--add=a"], ["disk", "limit", changing.VM, "0", "--iops=99"], ["save", changing.VM]):
+            assert "cluster upgrade" in refused(new, "vm", *words)

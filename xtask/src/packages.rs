@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 65] = [
+const PACKAGES: [&str; 69] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -82,6 +82,10 @@ const PACKAGES: [&str; 65] = [
     "swtpm",
     "mtools",
     "dosfstools",
+    "guestfish",
+    "libguestfs-xfs",
+    "lvm2",
+    "ntfs-3g",
 ];
 
 /// What only measurements run.

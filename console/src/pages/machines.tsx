@@ -15,8 +15,10 @@ import { type Cluster, useMayAct } from "./cluster/acts";
 import { MaintenanceNotices } from "./cluster/maintenance";
 import { stateOf, useActions } from "./cluster/roles";
 import { Part } from "./cluster/shown";
+import { Bulk } from "./machines/bulk";
 import { Create } from "./machines/create";
 import { Import } from "./machines/import";
+import { tagsOf } from "./machines/inventory";
 import { useLifecycle } from "./machines/lifecycle";
 import { MachinePage } from "./machines/machine";
 import { Move } from "./machines/move";
@@ -73,6 +75,7 @@ function InCluster({ children }: { children: (cluster: Cluster) => ReactNode }) 
 
 function Overview({ cluster }: { cluster: Cluster }) {
   const administrator = useMayAct("administrator");
+  const operator = useMayAct("operator");
   const machines = api.useQuery("get", "/api/v1/cluster/machines", {}, { refetchInterval: 2000 });
   const dialogs = useDialog();
   const lifecycle = useLifecycle(cluster, dialogs);
@@ -83,18 +86,28 @@ function Overview({ cluster }: { cluster: Cluster }) {
       title="Virtual machines"
       about="VMs can be live-migrated between nodes. If a node fails, its VMs restart on another node."
       actions={
-        administrator && (
-          <>
-            <Link href="/new" asChild>
-              <Button component="a">Create VM</Button>
-            </Link>
-            <Link href="/new/import" asChild>
-              <Button component="a" variant="secondary">
-                Import VM
-              </Button>
-            </Link>
-          </>
-        )
+        <>
+          {administrator && (
+            <>
+              <Link href="/new" asChild>
+                <Button component="a">Create VM</Button>
+              </Link>
+              <Link href="/new/import" asChild>
+                <Button component="a" variant="secondary">
+                  Import VM
+                </Button>
+              </Link>
+            </>
+          )}
+          {operator && Boolean(machines.data?.length) && (
+            <Button
+              variant="secondary"
+              onClick={() => dialogs.open(<Bulk vms={machines.data ?? []} onClose={dialogs.onClose} />)}
+            >
+              Bulk action
+            </Button>
+          )}
+        </>
       }
     >
       <Stack hasGutter>
@@ -129,11 +142,12 @@ function Overview({ cluster }: { cluster: Cluster }) {
                     by: ({ machine }) => machine.memory,
                     cell: ({ machine }) => bytes(machine.memory * 2 ** 20),
                   },
+                  ...(machines.some(({ tags }) => tags) ? [{ title: "Tags", cell: tagsOf }] : []),
                   { title: "Disks", cell: ({ disks }) => disks.join(", ") || "None" },
                 ]}
-                actions={({ role }) => {
-                  const known = cluster.roles.find(({ name }) => name === role);
-                  return known ? lifecycle(known, actions(known)) : [];
+                actions={(vm) => {
+                  const known = cluster.roles.find(({ name }) => name === vm.role);
+                  return known ? lifecycle(known, vm, actions(known)) : [];
                 }}
                 empty="A VM needs a pool or a cluster disk and, for networking, a bridge that exists on every node."
               />
@@ -154,6 +168,7 @@ function Overview({ cluster }: { cluster: Cluster }) {
 function standOf(machine: Schemas["MachineView"], { roles }: Cluster) {
   const { moves_to, waits } = machine;
   if (machine.machine.template) return <Label color="purple">Template</Label>;
+  if (machine.saved && machine.state === "offline" && !machine.why) return <Label>Saved</Label>;
   if (moves_to) return <Label color="blue">Migrating to {moves_to}</Label>;
   if (!waits) return stateOf({ ...machine, maintenance: roles.find(({ name }) => name === machine.role)?.maintenance });
   return (

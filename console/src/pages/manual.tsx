@@ -28,6 +28,7 @@ const CONTENTS = {
     ["vm-templates", "Templates and clones", "new VMs from a template, with cloud-init"],
     ["vm-devices", "VM disks and NICs", "hot-plug, discs, VLANs and moving disks"],
     ["vm-backup", "VM snapshots and backups", "rollback, schedules and restore"],
+    ["file-restore", "Restore single files", "from a backup or snapshot of a VM or LUN"],
     ["branch-cache", "Branch cache", "content servers, peers and hosted caches"],
     ["file-shares", "File shares", "read-only SMB shares with BranchCache"],
     ["administration", "Administration", "events, settings, certificates, policies and security"],

@@ -7,6 +7,7 @@ import { api, client } from "../api/client";
 import { answerOf } from "../parts/act";
 import { Details } from "../parts/details";
 import { Ask, type Question } from "../parts/dialog";
+import { FileBrowser } from "../parts/files";
 import { labelOf } from "../parts/labels";
 import { type Column, Listing } from "../parts/listing";
 import { Section } from "../parts/section";
@@ -103,10 +104,19 @@ export default function Snapshots() {
         { title: "Roll back", onClick: () => setDialog(<Rollback {...props} />) },
       );
       if (administrator)
-        items.push({
-          title: isLocked(snapshot) ? "Extend lock" : "Lock",
-          onClick: () => setDialog(<Lock {...props} />),
-        });
+        items.push(
+          {
+            title: "Restore files",
+            onClick: () =>
+              setDialog(
+                <FileBrowser source={{ device: snapshot.device, snapshot: snapshot.name }} onClose={onClose} />,
+              ),
+          },
+          {
+            title: isLocked(snapshot) ? "Extend lock" : "Lock",
+            onClick: () => setDialog(<Lock {...props} />),
+          },
+        );
     }
     const ask = () => setDialog(<Ask question={removal(snapshot)} onClose={onClose} />);
     return [...items, { title: "Delete", isDanger: true, onClick: ask }];

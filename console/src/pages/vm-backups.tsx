@@ -5,6 +5,7 @@ import { View } from "../parts/view";
 import { OnNode } from "./cluster";
 import { VmTasks } from "./storage/shared";
 import { Backups } from "./vm-backups/backups";
+import { Proofs } from "./vm-backups/proofs";
 import { Schedules } from "./vm-backups/schedules";
 
 export default function VmBackups() {
@@ -16,6 +17,7 @@ export default function VmBackups() {
             <VmTasks />
             <Schedules cluster={cluster} />
             <Backups cluster={cluster} />
+            <Proofs />
           </Stack>
         </View>
       )}

@@ -6,6 +6,7 @@ import { useState } from "react";
 import { api, client } from "../../api/client";
 import { answerOf, useAct } from "../../parts/act";
 import { Ask, type Question } from "../../parts/dialog";
+import { FileBrowser } from "../../parts/files";
 import { type Column, Listing } from "../../parts/listing";
 import { save } from "../../parts/save";
 import { Section } from "../../parts/section";
@@ -51,6 +52,7 @@ export function BackupList({ repository, isJob }: { repository: string; isJob: (
   const operator = useMay("operator");
   const administrator = useMay("administrator");
   const [restoring, setRestoring] = useState<Backup>();
+  const [browsing, setBrowsing] = useState<Backup>();
   const [question, setQuestion] = useState<Question>();
   const act = useAct();
   const download = ({ id: backup, device }: Backup) =>
@@ -65,6 +67,9 @@ export function BackupList({ repository, isJob }: { repository: string; isJob: (
     backup.schedule === "site:configuration"
       ? { title: "Download", isDisabled: !administrator, onClick: () => void download(backup) }
       : { title: "Restore", onClick: () => setRestoring(backup) },
+    ...(administrator && backup.schedule !== "site:configuration"
+      ? [{ title: "Restore files", onClick: () => setBrowsing(backup) }]
+      : []),
     ...(administrator ? [{ title: "Delete", isDanger: true, onClick: () => setQuestion(removal(backup)) }] : []),
   ];
   const refresh = (
@@ -88,6 +93,12 @@ export function BackupList({ repository, isJob }: { repository: string; isJob: (
         )}
       </Answered>
       {restoring && <Restore repository={repository} backup={restoring} onClose={() => setRestoring(undefined)} />}
+      {browsing && (
+        <FileBrowser
+          source={{ device: browsing.device, backup: browsing.id, repository }}
+          onClose={() => setBrowsing(undefined)}
+        />
+      )}
       {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
     </Section>
   );

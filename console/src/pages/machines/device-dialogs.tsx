@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { client, type Schemas } from "../../api/client";
-import { CheckField, SelectField } from "../../parts/fields";
+import { CheckField, SelectField, TextField } from "../../parts/fields";
 import { optionsOf, useForm } from "../../parts/form";
 import { JobDialog } from "../../parts/job";
 import type { Cluster } from "../cluster/acts";
@@ -68,6 +68,34 @@ export function MoveDisk({ role, disk, from, onClose }: Props & { disk: string; 
         help="It is always kept if it has snapshots or is not in a pool."
         {...bind("keep_source")}
       />
+    </JobDialog>
+  );
+}
+
+export function LimitDisk({ role, disk, limits, onClose }: Props & { disk: string; limits?: Schemas["DiskLimits"] }) {
+  const { values, bind } = useForm({
+    iops: String(limits?.iops || ""),
+    bandwidth: String((limits?.bandwidth ?? 0) / 2 ** 20 || ""),
+  });
+  const body = { iops: Number(values.iops), bandwidth: Math.round(Number(values.bandwidth) * 2 ** 20) };
+  return (
+    <JobDialog
+      title={`Limit disk ${disk}`}
+      about="The limits count reads and writes together, and apply at once."
+      save="Save"
+      wrong={!Object.values(body).every((limit) => Number.isInteger(limit) && limit >= 0)}
+      onSave={(run) =>
+        run(
+          client.PATCH("/api/v1/cluster/machines/{role}/disks/{disk}/limits", {
+            params: { path: { role, disk } },
+            body,
+          }),
+        )
+      }
+      onClose={onClose}
+    >
+      <TextField label="IOPS" {...bind("iops")} placeholder="No limit" />
+      <TextField label="MiB per second" {...bind("bandwidth")} placeholder="No limit" />
     </JobDialog>
   );
 }

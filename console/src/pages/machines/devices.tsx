@@ -11,7 +11,7 @@ import { Section } from "../../parts/section";
 import { type Cluster, useMayAct } from "../cluster/acts";
 import { ResizeDisk } from "../storage/dialogs";
 import { optionalBytes, usePools } from "../storage/shared";
-import { AddDisk, type Card, ChangeDisc, MoveDisk, NicDialog } from "./device-dialogs";
+import { AddDisk, type Card, ChangeDisc, LimitDisk, MoveDisk, NicDialog } from "./device-dialogs";
 
 interface Props {
   cluster: Cluster;
@@ -20,10 +20,16 @@ interface Props {
 
 const DRIVE_NUMBERS = [...Array(16).keys()];
 
-function drivesOf({ machine, disks }: Props["vm"]) {
-  const drives = machine.drives.map(({ number, bus, on }, index) => ({ number, bus, disk: disks[index] ?? on }));
+export function drivesOf({ machine, disks }: Props["vm"]) {
+  const drives = machine.drives.map(({ number, bus, on, limits }, index) => ({
+    number,
+    bus,
+    limits,
+    disk: disks[index] ?? on,
+  }));
   for (const number of machine["empty-cdroms"] ?? [])
-    if (!drives.some((drive) => drive.number === number)) drives.push({ number, bus: "optical", disk: "" });
+    if (!drives.some((drive) => drive.number === number))
+      drives.push({ number, bus: "optical", disk: "", limits: undefined });
   return drives.sort((a, b) => a.number - b.number);
 }
 
@@ -46,7 +52,7 @@ export function Drives({ cluster, vm }: Props) {
   const drives = drivesOf(vm);
   const common = { role: vm.role, onClose };
   const freePort = DRIVE_NUMBERS.find((port) => drives.every(({ number }) => number !== port));
-  const actions = ({ number, bus, disk }: (typeof drives)[number]): IAction[] => {
+  const actions = ({ number, bus, disk, limits }: (typeof drives)[number]): IAction[] => {
     if (bus === "optical")
       return [{ title: "Change disc", onClick: () => open(<ChangeDisc {...common} number={number} current={disk} />) }];
     const own = pooled.get(disk);
@@ -56,6 +62,7 @@ export function Drives({ cluster, vm }: Props) {
         isDisabled: !own,
         onClick: () => open(own && <ResizeDisk disk={own} vm={vm.role} onClose={onClose} />),
       },
+      { title: "Limit I/O", onClick: () => open(<LimitDisk {...common} disk={disk} limits={limits} />) },
       {
         title: "Move to another pool",
         isDisabled: pools.every(({ name }) => name === own?.pool),
@@ -92,6 +99,13 @@ export function Drives({ cluster, vm }: Props) {
           { title: "Bus", cell: ({ bus }) => labelOf(bus) },
           { title: "Size", cell: ({ disk }) => optionalBytes(pooled.get(disk)?.size, "") },
           { title: "Pool", cell: ({ disk }) => pooled.get(disk)?.pool },
+          {
+            title: "Limits",
+            cell: ({ limits }) =>
+              [limits?.iops && `${limits.iops} IOPS`, limits?.bandwidth && `${optionalBytes(limits.bandwidth)}/s`]
+                .filter(Boolean)
+                .join(", "),
+          },
         ]}
         actions={administrator ? actions : undefined}
         empty="This VM has nothing to boot from."

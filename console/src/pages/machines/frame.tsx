@@ -78,6 +78,17 @@ interface FrameProps {
 export function Frame({ reached, why, focus, release, more, children }: FrameProps) {
   const frame = useRef<HTMLDivElement>(null);
   const leave = useRef<HTMLButtonElement>(null);
+  useEffect(() => {
+    // The height of what is above the screen depends on the window's width and on messages.
+    const main = frame.current?.closest("main");
+    const fit = () => {
+      const top = (frame.current?.getBoundingClientRect().top ?? 0) + (main?.scrollTop ?? 0);
+      if (!document.fullscreenElement) frame.current?.style.setProperty("--top", `${top}px`);
+    };
+    const observer = new ResizeObserver(fit);
+    for (const element of [document.body, ...(main?.children ?? [])]) observer.observe(element);
+    return () => observer.disconnect();
+  }, []);
   /** Before anybody else sees the key: whoever uses no pointer would be caught in the machine else. */
   const free = (event: KeyboardEvent) => {
     if (!(event.ctrlKey && event.altKey && event.code === "KeyG")) return;

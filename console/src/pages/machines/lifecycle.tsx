@@ -8,8 +8,11 @@ import { CheckField, TextField } from "../../parts/fields";
 import { useForm } from "../../parts/form";
 import { completed, type Dialogs, JobDialog } from "../../parts/job";
 import { type Cluster, machineOf, useMayAct } from "../cluster/acts";
+import { diskSize, SIZE_HINT } from "../storage/shared";
 import { ChangeCloudInit, CloudInitFields, cloudInitOf, useCloudInit } from "./cloud-init";
 import { wrongName } from "./draft";
+import { NotesAndTags, Rename } from "./inventory";
+import { isSize, memoryText, SizeFields, sizeText } from "./size";
 
 type Role = Schemas["RoleView"];
 
@@ -29,10 +32,17 @@ export function useLifecycle(cluster: Cluster, { open, ask, onClose }: Dialogs) 
   const administrator = useMayAct("administrator");
   const act = useAct();
   const [, go] = useLocation();
-  return (role: Role, others: IAction[]): IAction[] => {
+  return (role: Role, vm: Schemas["MachineView"] | undefined, given: IAction[]): IAction[] => {
+    if (!administrator || !vm) return given;
+    const others: IAction[] = [
+      ...given.filter(({ isDanger }) => !isDanger),
+      { title: "Rename", onClick: () => open(<Rename vm={vm} onClose={onClose} />) },
+      { title: "Notes and tags", onClick: () => open(<NotesAndTags vm={vm} onClose={onClose} />) },
+      ...given.filter(({ isDanger }) => isDanger),
+    ];
     const { name } = role;
     const disks = ownDisks(cluster, role);
-    if (!administrator || !disks.length) return others;
+    if (!disks.length) return others;
     const params = { path: { role: name } };
     const isDisabled = Boolean(role.node);
     const template = !machineOf(role.role)?.template;
@@ -49,7 +59,7 @@ export function useLifecycle(cluster: Cluster, { open, ask, onClose }: Dialogs) 
     };
     return [
       ...others.filter(({ isDanger }) => !isDanger),
-      { title: "Clone", isDisabled, onClick: () => open(<Clone cluster={cluster} source={name} onClose={onClose} />) },
+      { title: "Clone", onClick: () => open(<Clone cluster={cluster} vm={vm} onClose={onClose} />) },
       {
         title: "Replace cloud-init",
         isDisabled,
@@ -62,24 +72,49 @@ export function useLifecycle(cluster: Cluster, { open, ask, onClose }: Dialogs) 
   };
 }
 
-function Clone({ cluster, source, onClose }: { cluster: Cluster; source: string; onClose: () => void }) {
-  const { values, bind } = useForm({ name: "", start: true });
+function Clone({ cluster, vm, onClose }: { cluster: Cluster; vm: Schemas["MachineView"]; onClose: () => void }) {
+  const { role: source, machine } = vm;
+  const {
+    values: { disk, ...values },
+    bind,
+    change,
+  } = useForm({
+    name: "",
+    start: !vm.node,
+    disconnected: false,
+    processors: String(machine.processors),
+    memory: memoryText(machine.memory),
+    disk: "",
+  });
+  const wrongDisk = disk !== "" && !diskSize(disk) && SIZE_HINT;
   const cloudInit = useCloudInit();
   const wrong = wrongName(values.name, cluster);
   const request = {
     params: { path: { role: source } },
-    body: { ...values, cloud_init: cloudInitOf(cloudInit.values) },
+    body: {
+      ...values,
+      ...sizeText(values),
+      disk_size: diskSize(disk) || undefined,
+      cloud_init: cloudInitOf(cloudInit.values),
+    },
   };
   return (
     <JobDialog
       title={`Clone ${source}`}
       about="The clone gets its own disks, UUID and MAC addresses. TPM keys are not copied."
       save="Clone"
-      wrong={!values.name || Boolean(wrong)}
+      wrong={!values.name || Boolean(wrong || wrongDisk) || !isSize(values)}
       onSave={(run) => run(client.POST("/api/v1/cluster/machines/{role}/clones", request))}
       onClose={onClose}
     >
       <TextField label="Name" {...bind("name")} wrong={wrong} required />
+      <SizeFields size={values} change={change} />
+      <TextField label="First disk" {...bind("disk")} placeholder="Same size" wrong={wrongDisk} />
+      <CheckField
+        label="Disconnect the NICs"
+        help="The guest may have the same host name and IP address as its original."
+        {...bind("disconnected")}
+      />
       <CheckField label="Start the clone" {...bind("start")} />
       <CloudInitFields form={cloudInit} />
     </JobDialog>

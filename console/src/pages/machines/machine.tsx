@@ -5,13 +5,14 @@ import type { IAction } from "@patternfly/react-table";
 import { useState } from "react";
 import { Link } from "wouter";
 import { api, client, type Schemas } from "../../api/client";
-import { answerOf, useAct } from "../../parts/act";
+
 import { Facts } from "../../parts/facts";
 import { completed, useDialog } from "../../parts/job";
+import { Section } from "../../parts/section";
 import { Answered, Nothing } from "../../parts/trouble";
 import { VmUsage } from "../../parts/usage";
 import { View } from "../../parts/view";
-import { bytes, some } from "../../parts/words";
+import { bytes } from "../../parts/words";
 import { type Asked, type Cluster, machineOf, useMayAct } from "../cluster/acts";
 import { startsAfter, stateOf, useActions } from "../cluster/roles";
 import { Actions, EventsOf, Part } from "../cluster/shown";
@@ -20,14 +21,15 @@ import { Backups } from "../vm-backups/backups";
 import { VmSnapshots } from "../vm-backups/snapshots";
 import { Change } from "./change";
 import { Drives, Nics } from "./devices";
+import { tagsOf } from "./inventory";
 import { ownDisks, useLifecycle } from "./lifecycle";
 import { Move } from "./move";
 import { CallOff, MoveProgress, Moves } from "./moves";
+import { Pending } from "./pending";
+import { usePower } from "./power";
 
 type Machine = Schemas["MachineView"];
 type RoleText = Schemas["RoleText"];
-/** What needs no drive. */
-type Wish = Exclude<Schemas["GuestAsk"]["ask"], "eject" | "insert">;
 
 const GUEST = {
   running: "Running",
@@ -40,78 +42,6 @@ const GUEST = {
 function diskOf({ resources }: RoleText, on: string): string {
   const kind = resources[on]?.kind;
   return kind?.type === "disk" ? kind.disk : on;
-}
-
-/** What only virtual machines do. */
-function useWishes(name: string, ask: Asked) {
-  const operator = useMayAct("operator");
-  const act = useAct();
-  const wish = (ask: Wish) => () =>
-    answerOf(client.POST("/api/v1/cluster/machines/{role}/ask", { params: { path: { role: name } }, body: { ask } }));
-  const end = (ending: Schemas["GuestEnding"], next: Schemas["GuestThen"]) => () =>
-    answerOf(
-      client.POST("/api/v1/cluster/machines/{role}/end", { params: { path: { role: name } }, body: { ending, next } }),
-    );
-  const restart = {
-    title: `Restart ${name}?`,
-    lost: "The guest shuts down and starts again. Pending hardware changes take effect.",
-    act: "Restart",
-    done: `Restarting ${name}`,
-    work: end("shut-down", "again"),
-  };
-  const off = {
-    title: `Power off ${name}?`,
-    lost: "The VM stops immediately, without a guest shutdown. Unsaved data in the guest is lost.",
-    act: "Power off",
-    done: `Powering off ${name}`,
-    work: end("switch-off", "off"),
-  };
-  const reset = {
-    title: `Reset ${name}?`,
-    lost: "The VM reboots immediately, without a guest shutdown. Unsaved data in the guest is lost.",
-    act: "Reset",
-    done: `${name} reset`,
-    work: wish("reset"),
-  };
-  const tray = (ask: "eject" | "insert", number: number) => () =>
-    answerOf(
-      client.POST("/api/v1/cluster/machines/{role}/ask", {
-        params: { path: { role: name } },
-        body: { ask, number },
-      }),
-    );
-  return (machine?: Machine): IAction[] => {
-    if (!operator || !machine?.node) return [];
-    // One that does not answer can be ended all the same.
-    const ends = [
-      { title: "Restart", onClick: () => ask(restart) },
-      { title: "Power off", onClick: () => ask(off) },
-    ];
-    if (!machine.guest) return ends;
-    const drives = machine.machine.drives.map((drive, place) => ({ ...drive, disk: machine.disks[place] ?? drive.on }));
-    const optical = drives.filter(({ bus }) => bus === "optical");
-    const paused = machine.guest.state === "paused";
-    return [
-      paused
-        ? { title: "Resume", onClick: () => void act(`${name} resumed`, wish("resume")) }
-        : { title: "Pause", onClick: () => void act(`${name} paused`, wish("pause")) },
-      {
-        title: "Press power button",
-        onClick: () => void act(`ACPI power button event sent to ${name}`, wish("power-button")),
-      },
-      { title: "Reset", onClick: () => ask(reset) },
-      ...optical.flatMap(({ number, disk }) => {
-        return [
-          {
-            title: `Eject ${disk}`,
-            onClick: () => void act(`${disk} ejected`, tray("eject", number)),
-          },
-          { title: `Insert ${disk}`, onClick: () => void act(`${disk} inserted`, tray("insert", number)) },
-        ];
-      }),
-      ...ends,
-    ];
-  };
 }
 
 /** The first hardware revision with hot-plug. */
@@ -138,13 +68,14 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
   const lifecycle = useLifecycle(cluster, dialogs);
   const upgrade = useUpgrade(dialogs.ask);
   const operator = useMayAct("operator");
+  const administrator = useMayAct("administrator");
   const [moving, setMoving] = useState(false);
   const [changing, setChanging] = useState(false);
   const roleActions = useActions(cluster, dialogs.ask, {
     move: () => setMoving(true),
     change: () => setChanging(true),
   });
-  const wishes = useWishes(name, dialogs.ask);
+  const wishes = usePower(name, dialogs.ask);
   const at = { params: { path: { role: name } } };
   const machine = api.useQuery("get", "/api/v1/cluster/machines/{role}", at, { refetchInterval: 1000 });
   const role = cluster.roles.find((role) => role.name === name);
@@ -168,7 +99,9 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
         <>
           {runs && machine.data?.machine.screen && <To page={`${encoded}/screen`} title="Console" />}
           {runs && <To page={`${encoded}/serial`} title="Serial console" />}
-          <Actions items={lifecycle(role, [...wishes(machine.data), ...upgrade(role), ...roleActions(role)])} />
+          <Actions
+            items={lifecycle(role, machine.data, [...wishes(machine.data), ...upgrade(role), ...roleActions(role)])}
+          />
         </>
       }
     >
@@ -184,9 +117,19 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
                 <VmUsage key={name} name={name} />
               </StackItem>
             )}
-            <Part title="Hardware">
+            <Section
+              title="Hardware"
+              actions={
+                administrator && (
+                  <Button variant="secondary" onClick={() => setChanging(true)}>
+                    Edit hardware
+                  </Button>
+                )
+              }
+            >
               <Has machine={machine} role={role.role} />
-            </Part>
+            </Section>
+            <Pending vm={machine} />
             <Drives cluster={cluster} vm={machine} />
             <Nics cluster={cluster} vm={machine} />
             {isNode && ownDisks(cluster, role).length > 0 && (
@@ -205,7 +148,14 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
         )}
       </Answered>
       {moving && <Move role={role} onClose={() => setMoving(false)} />}
-      {changing && <Change cluster={cluster} name={name} onClose={() => setChanging(false)} />}
+      {changing && (
+        <Change
+          isSaved={Boolean(machine.data?.saved)}
+          cluster={cluster}
+          name={name}
+          onClose={() => setChanging(false)}
+        />
+      )}
       {dialogs.dialog}
     </View>
   );
@@ -229,6 +179,15 @@ function Stand({ machine }: { machine: Machine }) {
           ["Status", machine.machine.template ? "Template" : stateOf(machine)],
           ["Node", machine.node ?? "None"],
           ["Guest", guest ? GUEST[guest.state] : untold && `Unknown: ${untold}`],
+          ["Tags", tagsOf(machine)],
+          [
+            "Notes",
+            machine.notes && (
+              <span key="notes" className="notes">
+                {machine.notes}
+              </span>
+            ),
+          ],
           ["Guest host name", guest?.inside?.name],
           ["Guest OS", guest?.inside?.system],
           ["IP addresses", guest?.inside?.addresses.join(", ")],
@@ -254,7 +213,7 @@ function Stand({ machine }: { machine: Machine }) {
   );
 }
 
-function Has({ machine: { machine, next, role: name }, role }: { machine: Machine; role: RoleText }) {
+function Has({ machine: { machine, role: name }, role }: { machine: Machine; role: RoleText }) {
   const { firmware, variables, tpm } = machine;
   const memoryOn = machine["memory-on"];
   return (
@@ -270,7 +229,7 @@ function Has({ machine: { machine, next, role: name }, role }: { machine: Machin
         ["Hyper-V enlightenments", machine.hyperv && "Enabled under KVM"],
         ["RTC", machine["local-time"] && "Local time"],
         ["Machine type", machine.kind],
-        ["Pending (after restart)", next && `${some(next.processors, "vCPU")}, ${bytes(next.memory * 2 ** 20)}`],
+        ["Boot order", machine.boot?.join(", ")],
         [
           "UUID",
           <span key="identity" className="exact">

@@ -42,6 +42,13 @@ const errorsOf = ({ vlan, address }: Nic) => ({
 
 export const isNic = (nic: Nic) => nic.bridge !== "" && !Object.values(errorsOf(nic)).some(Boolean);
 
+export const MODELS: [string, string][] = [
+  ["virtio", "VirtIO (fastest; Windows needs drivers)"],
+  ["e1000e", "Intel e1000e (most compatible)"],
+  ["e1000", "Intel e1000 (for old guests)"],
+  ["vmxnet3", "VMware vmxnet3"],
+];
+
 interface Props {
   cluster: Cluster;
   nic: Nic;
@@ -73,17 +80,7 @@ export function NicFields({ cluster, nic, change, exists }: Props) {
       <CheckField label="Disconnected" help="The guest sees an unplugged cable." {...bind("disconnected")} />
       {!exists && (
         <>
-          <SelectField
-            label="Model"
-            {...bind("model")}
-            options={[
-              ["", "Default"],
-              ["virtio", "VirtIO (fastest; Windows needs drivers)"],
-              ["e1000e", "Intel e1000e (most compatible)"],
-              ["e1000", "Intel e1000 (for old guests)"],
-              ["vmxnet3", "VMware vmxnet3"],
-            ]}
-          />
+          <SelectField label="Model" {...bind("model")} options={[["", "Default"], ...MODELS]} />
           <TextField label="MAC address" {...bind("address")} placeholder="Generated" wrong={errors.address} />
         </>
       )}

@@ -1,11 +1,18 @@
 /** The screen of a virtual machine, with its keyboard and pointer, and its serial line. */
 
+import { Button } from "@patternfly/react-core";
 import { lazy, type ReactNode, Suspense } from "react";
 import { Link } from "wouter";
 import { api, type Schemas } from "../../api/client";
+import { useAct } from "../../parts/act";
+import { useDialog } from "../../parts/job";
+import { Menu } from "../../parts/menu";
 import { Answered, Nothing } from "../../parts/trouble";
 import { View } from "../../parts/view";
 import { useMayAct } from "../cluster/acts";
+import { ChangeDisc } from "./device-dialogs";
+import { drivesOf } from "./devices";
+import { start, usePower } from "./power";
 
 /** noVNC is as large as the rest of these pages, and so is xterm.js. */
 const Vnc = lazy(() => import("./vnc"));
@@ -25,6 +32,32 @@ export const SerialPage = ({ name }: { name: string }) => (
   </Connected>
 );
 
+function Controls({ vm }: { vm: Schemas["MachineView"] }) {
+  const administrator = useMayAct("administrator");
+  const act = useAct();
+  const { dialog, open, ask, onClose } = useDialog();
+  const power = usePower(vm.role, ask)(vm);
+  const isTray = ({ title }: (typeof power)[number]) => /^(Eject|Insert) /.test(String(title));
+  const changes = drivesOf(vm)
+    .filter(({ bus }) => administrator && bus === "optical")
+    .map(({ number, disk }) => ({
+      title: `Change disc in drive ${number}`,
+      onClick: () => open(<ChangeDisc role={vm.role} number={number} current={disk} onClose={onClose} />),
+    }));
+  const discs = [...changes, ...power.filter(isTray)];
+  return (
+    <>
+      {vm.node ? (
+        <Menu title="Power" items={power.filter((item) => !isTray(item))} />
+      ) : (
+        <Button onClick={() => void act(`Starting ${vm.role}`, () => start(vm.role))}>Start</Button>
+      )}
+      {discs.length > 0 && <Menu title="Disc" items={discs} />}
+      {dialog}
+    </>
+  );
+}
+
 interface ConnectedProps {
   name: string;
   title: string;
@@ -37,7 +70,7 @@ function Connected({ name, title, children }: ConnectedProps) {
   const machine = api.useQuery("get", "/api/v1/cluster/machines/{role}", at, { refetchInterval: 2000 });
   const back = <Link href={`/${encodeURIComponent(name)}`}>{name}</Link>;
   return (
-    <View title={title} about={back}>
+    <View title={title} about={back} actions={operator && machine.data && <Controls vm={machine.data} />}>
       {operator ? (
         <Answered of={machine}>
           {(machine) => {

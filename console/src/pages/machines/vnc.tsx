@@ -2,8 +2,9 @@
 
 import RFB from "@novnc/novnc";
 import { Button } from "@patternfly/react-core";
-import { useRef } from "react";
+import { useRef, useState } from "react";
 import { addressOf, Frame, protocols, useConnection } from "./frame";
+import { Paste } from "./paste";
 
 /** Keys that the machine must not think held when its keyboard is left: symbol and place on the keyboard. */
 const HELD = [
@@ -26,6 +27,14 @@ export default function Vnc({ name, epoch }: { name: string; epoch: number }) {
     own.addEventListener("disconnect", lost);
     return () => own.disconnect();
   });
+  const [isPasting, setPasting] = useState(false);
+  const isConnected = useRef(false);
+  isConnected.current = reached === "connected";
+  const send = (symbol: number, down?: boolean) => {
+    if (!isConnected.current)
+      throw { code: "refused", what: "The connection to the screen was lost, so the text is incomplete" };
+    screen.current?.sendKey(symbol, "", down);
+  };
   const release = () => {
     for (const [symbol, code] of HELD) screen.current?.sendKey(symbol, code, false);
   };
@@ -39,9 +48,15 @@ export default function Vnc({ name, epoch }: { name: string; epoch: number }) {
       focus={() => screen.current?.focus()}
       release={release}
       more={
-        <Button variant="secondary" onClick={press}>
-          Ctrl+Alt+Del
-        </Button>
+        <>
+          <Button variant="secondary" onClick={press}>
+            Ctrl+Alt+Del
+          </Button>
+          <Button variant="secondary" onClick={() => setPasting(true)}>
+            Paste
+          </Button>
+          {isPasting && <Paste send={send} onClose={() => setPasting(false)} />}
+        </>
       }
     >
       <div ref={place} />

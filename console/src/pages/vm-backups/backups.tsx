@@ -4,6 +4,7 @@ import { Button } from "@patternfly/react-core";
 import { api, client, type Schemas } from "../../api/client";
 import type { Question } from "../../parts/dialog";
 import { CheckField, SelectField, TextField } from "../../parts/fields";
+import { FileBrowser } from "../../parts/files";
 import { binder, optionsOf, useForm } from "../../parts/form";
 import { completed, JobDialog, useDialog } from "../../parts/job";
 import { labelOf } from "../../parts/labels";
@@ -16,6 +17,8 @@ import { type Cluster, useMayAct } from "../cluster/acts";
 import { wrongName } from "../machines/draft";
 import { bridgesOf } from "../machines/nic";
 import { poolOf, usePools } from "../storage/shared";
+
+import { Prove } from "./proofs";
 
 type Backup = Schemas["VmBackup"];
 
@@ -44,6 +47,17 @@ export function Backups({ cluster, vm }: { cluster: Cluster; vm?: string }) {
   const backups = api.useQuery("get", "/api/v1/cluster/vm-backups", { params: { query: { vm } } }, { enabled });
   const actions = (backup: Backup) => [
     { title: "Restore", onClick: () => open(<Restore cluster={cluster} backup={backup} onClose={onClose} />) },
+    {
+      title: "Restore files",
+      onClick: () =>
+        open(
+          <FileBrowser
+            source={{ vm: backup.vm, backup: backup.id, repository: backup.repository }}
+            onClose={onClose}
+          />,
+        ),
+    },
+    { title: "Prove", onClick: () => open(<Prove backup={backup} onClose={onClose} />) },
     { title: "Delete", isDanger: true, onClick: () => ask(deletion(backup)) },
   ];
   return (
@@ -75,7 +89,11 @@ export function Backups({ cluster, vm }: { cluster: Cluster; vm?: string }) {
               rows={[...backups].reverse()}
               keyOf={({ repository, id }) => `${repository} ${id}`}
               columns={[
-                { title: "VM", by: ({ vm }) => vm, cell: ({ vm }) => vm },
+                {
+                  title: "VM",
+                  by: ({ vm, renamed_to }) => renamed_to ?? vm,
+                  cell: ({ vm, renamed_to }) => (renamed_to ? `${renamed_to} (was ${vm})` : vm),
+                },
                 { title: "Created", by: ({ created }) => created, cell: ({ created }) => moment(created) },
                 { title: "Consistency", cell: ({ consistency }) => labelOf(consistency) },
                 { title: "Repository", cell: ({ repository }) => repository },
@@ -118,7 +136,8 @@ function BackUp({ role, repositories, onClose }: { role: string; repositories: s
 }
 
 function Restore({ cluster, backup, onClose }: { cluster: Cluster; backup: Backup; onClose: () => void }) {
-  const { id, vm, repository, created } = backup;
+  const { id, repository, created } = backup;
+  const vm = backup.renamed_to ?? backup.vm;
   const pools = (usePools().data ?? [])
     .filter(({ repositories }) => repositories.includes(repository))
     .map(({ name }) => name);
@@ -128,6 +147,7 @@ function Restore({ cluster, backup, onClose }: { cluster: Cluster; backup: Backu
     pool: pools[0] ?? "",
     bridges: [] as { from: string; to: string }[],
     new_identity: false,
+    disconnected: false,
     start: false,
   });
   const wrong = wrongName(values.name, cluster);
@@ -164,6 +184,11 @@ function Restore({ cluster, backup, onClose }: { cluster: Cluster; backup: Backu
         label="Generate a new UUID and MAC addresses"
         help="This is automatic if the original VM is still in the cluster."
         {...bind("new_identity")}
+      />
+      <CheckField
+        label="Disconnect the NICs"
+        help="The guest may have the same host name and IP address as its original."
+        {...bind("disconnected")}
       />
       <CheckField label="Start the VM" {...bind("start")} />
     </JobDialog>

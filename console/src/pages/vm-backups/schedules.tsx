@@ -15,9 +15,11 @@ import { Answered } from "../../parts/trouble";
 import { moment } from "../../parts/words";
 import { type Cluster, isMachine, useMayAct } from "../cluster/acts";
 import { State } from "../cluster/shown";
+import { tagWords } from "../machines/inventory";
 import { PERIODS, Preview } from "../schedules/form";
 import { CountField, describeRetention, type Retention, RetentionFields } from "../schedules/retention";
 import { usePolling, usePools } from "../storage/shared";
+import { BootTimeout, PROOF } from "./proofs";
 
 type Row = Schemas["VmScheduleView"];
 type Schedule = Row["schedule"];
@@ -32,6 +34,7 @@ const COLUMNS: Column<Row>[] = [
     cell: ({ schedule }) => (
       <>
         {jobOf(schedule.repository)}
+        {schedule.prove && ", with proof"}
         <p className="subtle">{PERIODS[schedule.every]}</p>
       </>
     ),
@@ -114,6 +117,7 @@ export function Schedules({ cluster }: { cluster: Cluster }) {
 
 function ScheduleForm({ cluster, old, onClose }: { cluster: Cluster; old?: Schedule; onClose: () => void }) {
   const repositories = usePools().data?.flatMap(({ repositories }) => repositories) ?? [];
+  const tags = tagWords(api.useQuery("get", "/api/v1/cluster/machines").data ?? []);
   const { values, bind, change } = useForm({
     name: old?.name ?? "",
     repository: (old ? old.repository : repositories[0]) ?? "",
@@ -124,15 +128,18 @@ function ScheduleForm({ cluster, old, onClose }: { cluster: Cluster; old?: Sched
     keep: (old ? old.keep : { daily: 7 }) as Retention,
     paused: old?.paused ?? false,
     lock_days: old?.lock_days,
+    prove: String(old?.prove ?? ""),
+    boot_timeout: old?.boot_timeout ?? undefined,
     delete_when_full: old?.delete_when_full ?? false,
   });
-  const { all, name, vms, repository, every, ...same } = values;
+  const { all, name, vms, repository, every, prove, boot_timeout, ...same } = values;
   const body = {
     ...same,
     name: name.trim(),
     vms: all ? [] : vms,
     repository: repository || undefined,
     every: every as Schedule["every"],
+    ...(repository && prove && { prove: prove as Schedule["every"], boot_timeout: boot_timeout || undefined }),
     ...(repository && { lock_days: 0, delete_when_full: false }),
   };
   const save = () =>
@@ -155,7 +162,11 @@ function ScheduleForm({ cluster, old, onClose }: { cluster: Cluster; old?: Sched
       />
       <CheckField label="All VMs" help="Every VM with a pool disk, including VMs created later." {...bind("all")} />
       {!all && (
-        <ChecksField label="VMs" {...bind("vms")} names={cluster.roles.filter(isMachine).map(({ name }) => name)} />
+        <ChecksField
+          label="VMs"
+          {...bind("vms")}
+          names={[...tags, ...cluster.roles.filter(isMachine).map(({ name }) => name)]}
+        />
       )}
       <Grid hasGutter md={6}>
         <SelectField label="Frequency" {...bind("every")} options={Object.entries(PERIODS)} />
@@ -173,6 +184,15 @@ function ScheduleForm({ cluster, old, onClose }: { cluster: Cluster; old?: Sched
         </p>
       </div>
       {old && <Preview key={JSON.stringify(values.keep)} schedule={{ name: old.name, keep: values.keep }} ofVms />}
+      {repository && (
+        <SelectField
+          label="Prove backups"
+          {...bind("prove")}
+          help={`${PROOF} Old backups then expire only after a proof has passed.`}
+          options={[["", "Never"], ...Object.keys(PERIODS).map((period) => [period, `Once each ${period}`] as const)]}
+        />
+      )}
+      {repository && prove && <BootTimeout {...bind("boot_timeout")} />}
       {!repository && (
         <>
           <CountField

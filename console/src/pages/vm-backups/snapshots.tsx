@@ -7,6 +7,7 @@ import { api, client, type Schemas } from "../../api/client";
 import type { Asked } from "../../parts/act";
 import { Details } from "../../parts/details";
 import { TextField } from "../../parts/fields";
+import { FileBrowser } from "../../parts/files";
 import { completed, JobDialog, useDialog } from "../../parts/job";
 import { labelOf } from "../../parts/labels";
 import { Listing } from "../../parts/listing";
@@ -24,6 +25,7 @@ export function VmSnapshots({ role }: { role: string }) {
   return (
     <Snapshots
       subject={`VM ${role}`}
+      vm={role}
       notes={<VmNotes role={role} />}
       list={api.useQuery("get", "/api/v1/cluster/machines/{role}/snapshots", { params })}
       take={(name) => client.POST("/api/v1/cluster/machines/{role}/snapshots", { params, body: { name } })}
@@ -81,12 +83,13 @@ export function DiskSnapshots({ disk }: { disk: string }) {
 interface Props extends Record<"take" | "remove", (name: string) => Asked<Task>> {
   rollBack: (name: string, query: { no_safety_snapshot: boolean }) => Asked<Task>;
   subject: string;
+  vm?: string;
   notes: ReactNode;
   list: UseQueryResult<Snapshot[], unknown>;
 }
 
 function Snapshots(props: Props) {
-  const { subject, list, rollBack, remove } = props;
+  const { subject, vm, list, rollBack, remove } = props;
   const operator = useMayAct("operator");
   const administrator = useMayAct("administrator");
   const { dialog, open, ask, onClose } = useDialog();
@@ -113,6 +116,14 @@ function Snapshots(props: Props) {
             isDisabled: Boolean(problem),
             onClick: () => ask(rollback(index > 0)),
           }))
+        : []),
+      ...(administrator && vm
+        ? [
+            {
+              title: "Restore files",
+              onClick: () => open(<FileBrowser source={{ vm, snapshot: name }} onClose={onClose} />),
+            },
+          ]
         : []),
       { title: "Delete", isDanger: true, onClick: () => ask(deletion) },
     ];

@@ -253,7 +253,7 @@ impl<'a> Reader<'a> {
         parts.collect()
     }
 
-    fn lacks_data(&self, offset: u64) -> Error {
+    pub(crate) fn lacks_data(&self, offset: u64) -> Error {
         self.lacks(&format!("the data at byte {offset}"))
     }
 

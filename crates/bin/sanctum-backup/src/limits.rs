@@ -43,6 +43,10 @@ pub(crate) const READ_THREADS: usize = 4;
 
 /// Unit of deduplication, in bytes.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
+const _: () = assert!(CHUNK_BYTES == backup_protocol::CHUNK_SIZE);
+
+/// Lists of pieces, each for 1 GiB of a disk, that are kept while a backup is browsed.
+pub(crate) const BROWSED_FOLDERS: usize = 64;
 
 /// Size of the repository's pack files, in bytes.
 pub(crate) const PACK_BYTES: u32 = 16 << 20;

@@ -7,6 +7,7 @@
 
 mod backend;
 mod backup;
+mod browse;
 mod catalogue;
 mod cipher;
 mod damage;
@@ -160,6 +161,7 @@ fn run(context: &Context, job: &Job) -> Result<Outcome> {
             lock(Access::Read)?;
             restore::describe(context, repository, id)
         }
+        Operation::Browse { ids } => browse::run(context, repository, ids),
         Operation::Backup(backup) => {
             lock(Access::Append)?;
             context.backend.store.set_reserve(true);

@@ -131,6 +131,15 @@ impl Service {
         )
     }
 
+    pub(crate) fn next_chunk(&self, previous: Reply<()>) -> Result<(usize, u64)> {
+        self.call(
+            "wait for a request",
+            &Request::NextChunk(previous),
+            &[],
+            &mut [],
+        )
+    }
+
     pub(crate) fn zero(&self, bytes: Range<u64>) -> Result<()> {
         let action = format!("zero the device at byte {}", bytes.start);
         self.call(&action, &Request::Zero(bytes), &[], &mut [])

@@ -18,6 +18,7 @@ pub(crate) mod discovery;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod event;
+pub(crate) mod files;
 pub(crate) mod gateway;
 pub(crate) mod health;
 pub(crate) mod host;

@@ -4,12 +4,15 @@
 //! where that does not hold any more. So a command that arrives late, or twice, does no harm, and
 //! whoever had no answer looks at the state and asks again.
 
+mod refusal;
+
 use std::collections::BTreeMap;
 
 use consensus_types::VoterId;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+pub use self::refusal::Refusal;
 use crate::devices::Step;
 use crate::events::Note;
 use crate::guest::{Ending, Journey, Moves};
@@ -259,6 +262,13 @@ pub enum Command {
         id: String,
         /// The step.
         step: Step,
+    },
+    /// Renames or labels a VM.
+    Vm {
+        /// The role.
+        name: String,
+        /// The change.
+        change: crate::inventory::VmCommand,
     },
     /// Changes pools or intents.
     Pool {
@@ -563,9 +573,10 @@ impl Command {
                 Edit::AddDisk(number, bus, _) => bus.needs_sites_level(*number),
                 Edit::SetDisc(number, _) => crate::machine::Bus::Optical.needs_sites_level(*number),
                 Edit::AddNic(card) | Edit::SetNic(card) => card.needs_sites_level(),
+                Edit::LimitDisk(..) | Edit::AddStateDisk(_) => true,
                 _ => false,
             },
-            _ => matches!(self, Self::Site { .. }),
+            _ => matches!(self, Self::Site { .. } | Self::Vm { .. }),
         }
     }
 
@@ -642,6 +653,7 @@ impl Command {
                 | Self::AddNode { .. }
                 | Self::Site { .. }
                 | Self::SetHelper { .. }
+                | Self::Vm { .. }
                 | Self::Device {
                     step: Step::Begin(_),
                     ..
@@ -701,74 +713,6 @@ pub enum Answer {
         /// Why.
         refusal: Refusal,
     },
-}
-
-/// Why nothing was changed.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
-#[serde(rename_all = "kebab-case", tag = "because")]
-pub enum Refusal {
-    /// It cannot be read.
-    #[error(
-        "the cluster cannot read a command from a different release: upgrade all nodes to the same release"
-    )]
-    Form,
-    /// There is no such thing.
-    #[error("{what} {name} does not exist")]
-    Unknown {
-        /// A node, a role ….
-        what: String,
-        /// Its name.
-        name: String,
-    },
-    /// There is one already.
-    #[error("{what} {name} already exists")]
-    Exists {
-        /// A node, a role ….
-        what: String,
-        /// Its name.
-        name: String,
-    },
-    /// It makes no sense.
-    #[error("{about}: {why}")]
-    Senseless {
-        /// Current phase.
-        about: String,
-        /// Why not.
-        why: String,
-    },
-    /// Something else needs it.
-    #[error("{}", needed(name, by))]
-    Needed {
-        /// What was to go.
-        name: String,
-        /// What needs it, or a whole message that starts with "cannot".
-        by: String,
-    },
-    /// What it was decided for does not hold any more.
-    #[error("the state of {name} changed during the request")]
-    Stale {
-        /// A node or role.
-        name: String,
-    },
-    /// Somebody has changed what the cluster is since the asker has looked.
-    #[error("another administrator changed the cluster configuration during the request")]
-    Changed,
-    /// As many as there may be.
-    #[error("too many {what}: the limit is {max}")]
-    TooMany {
-        /// Of what.
-        what: String,
-        /// How many.
-        max: usize,
-    },
-}
-
-/// The text of [`Refusal::Needed`]. A leader of an earlier release always sends a noun phrase in `by`.
-fn needed(name: &str, by: &str) -> String {
-    match by.starts_with("cannot ") {
-        true => by.to_owned(),
-        false => format!("{name} is in use by {by}"),
-    }
 }
 
 /// Voters by node and the witness, as the database has them.

@@ -86,7 +86,9 @@ impl DeviceChange {
             Phase::Applying | Phase::Undoing(_) => {
                 self.edit.new_disk().map(|_| self.resource.as_str())
             }
-            Phase::Committed if !matches!(self.edit, Edit::GrowDisk { .. }) => {
+            Phase::Committed
+                if !matches!(self.edit, Edit::GrowDisk { .. } | Edit::LimitDisk(..)) =>
+            {
                 self.old.as_ref().map(|old| old.on.as_str())
             }
             _ => None,

@@ -54,6 +54,7 @@ pub mod devices;
 pub mod events;
 pub mod guest;
 pub mod initiators;
+pub mod inventory;
 pub mod key;
 pub mod limits;
 pub mod machine;
@@ -99,7 +100,7 @@ pub use votes::{Step, step, voters};
 /// | 5 | records shared by the nodes (users, alerts), maintenance, and the DNS name of the cluster |
 /// | 6 | cluster disks with several gateways |
 /// | 7 | pools, templates, hot-plug, VLANs, Secure Boot and TPM |
-/// | 8 | sites; boot orders, BIOS UUIDs, disconnected NICs, IDE, e1000, vmxnet3 and more than six SATA disks |
+/// | 8 | sites; boot orders, BIOS UUIDs, disconnected NICs, IDE, e1000, vmxnet3 and more than six SATA disks; renaming, labels, disk limits and temporary VMs |
 pub const FEATURE_LEVEL: u32 = 8;
 
 /// The level of sites.

@@ -140,3 +140,12 @@ pub const INTENTS_MAX: usize = 64;
 pub const EFI_DISK_BYTES: u64 = 16 << 20;
 /// Size of the TPM disk that a VM gets from a pool.
 pub const TPM_DISK_BYTES: u64 = 4 << 20;
+
+/// Notes of a VM, in bytes.
+pub const NOTES_BYTES_MAX: usize = 4 << 10;
+/// Tags of a VM.
+pub const TAGS_MAX: usize = 32;
+/// Limits that a VM's disk can have, in requests per second. With less, a guest's queue would time out.
+pub const DISK_IOPS: std::ops::RangeInclusive<u64> = 10..=100_000_000;
+/// The same in bytes per second.
+pub const DISK_BANDWIDTH: std::ops::RangeInclusive<u64> = 1_000_000..=1 << 40;

@@ -11,6 +11,7 @@
 
 mod boot;
 mod chipset;
+mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,6 +20,7 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::throttle::DiskLimits;
 use crate::limits::{CARDS_MAX, DRIVES_MAX, MEMORY_MAX, MEMORY_MIN, PROCESSORS_MAX, SATA_PORTS};
 
 /// A virtual machine.
@@ -118,6 +120,23 @@ pub struct Drive {
     /// must be on a Sanctum SAN.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reservations: bool,
+    /// I/O limits.
+    #[serde(default, skip_serializing_if = "DiskLimits::is_unlimited")]
+    pub limits: DiskLimits,
+}
+
+impl Drive {
+    /// A drive without guest reservations or limits.
+    #[must_use]
+    pub fn new(number: u8, on: String, bus: Bus) -> Self {
+        Self {
+            number,
+            on,
+            bus,
+            reservations: false,
+            limits: DiskLimits::default(),
+        }
+    }
 }
 
 /// Bus of a VM's disk.
@@ -329,6 +348,7 @@ impl Machine {
         self.check_ide()?;
         self.check_security()?;
         self.check_drives()?;
+        self.drives.iter().try_for_each(Drive::check_limits)?;
         self.check_cards()
     }
 
@@ -352,12 +372,19 @@ impl Machine {
     pub(crate) fn needs_sites_level(&self) -> bool {
         self.bios_uuid.is_some()
             || !self.boot.is_empty()
+            || self.drives.iter().any(|drive| !drive.limits.is_unlimited())
             || self.empty_cdroms.last() >= Some(&SATA_PORTS)
             || self.cards.iter().any(Card::needs_sites_level)
             || self
                 .drives
                 .iter()
                 .any(|drive| drive.bus.needs_sites_level(drive.number))
+    }
+
+    /// The size for a new state disk: the memory plus 10 %, and 64 MiB for video memory and firmware.
+    #[must_use]
+    pub fn state_disk_bytes(&self) -> u64 {
+        (u64::from(self.memory) * 11 / 10 + 64) << 20
     }
 
     /// Whether a drive is on this bus.

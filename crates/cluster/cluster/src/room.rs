@@ -240,7 +240,8 @@ impl Role {
         })
     }
 
-    fn machine_mut(&mut self) -> Option<&mut Machine> {
+    /// The VM of this role, to change it.
+    pub fn machine_mut(&mut self) -> Option<&mut Machine> {
         let mut resources = self.resources.values_mut();
         resources.find_map(|resource| match &mut resource.kind {
             Kind::Machine { machine } => Some(&mut **machine),

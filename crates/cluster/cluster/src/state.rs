@@ -4,6 +4,7 @@ mod admin;
 mod definitions;
 mod devices;
 mod endings;
+mod inventory;
 mod maintenance;
 mod moves;
 mod nodes;
@@ -23,6 +24,7 @@ pub use self::records::Record;
 use crate::command::{Answer, Command, Envelope, Founding, Refusal, VERSION, Voters};
 use crate::events::{Code, Event, Note, entry};
 use crate::guest::{Ending, Journey};
+use crate::inventory::Labels;
 use crate::model::{
     Disk, Epoch, Helper, Kind, Life, Millis, Moving, Network, Node, NodeId, NodeWish, Order,
     Placement, Reached, Resource, Role, Settings, Threshold,
@@ -191,6 +193,12 @@ pub struct Standing {
     /// Resources that an administrator has stopped; see [`Self::stopped_resources`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped: BTreeSet<String>,
+    /// The notes and tags of its VM.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
+    /// The VM only tests a backup. The leader deletes it with its disks once the intent with this ID is no longer open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub temporary: Option<String>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
@@ -345,6 +353,7 @@ impl State {
         }
         self.check_maintenance(command)?;
         self.check_unlocked(command)?;
+        self.check_not_temporary(command)?;
         self.check_no_device_change(command)?;
         self.dispatch(at, command)
     }
@@ -374,6 +383,7 @@ impl State {
             | Command::Absolve { .. }
             | Command::Test { .. }
             | Command::Device { .. }
+            | Command::Vm { .. }
             | Command::Report { .. }
             | Command::End { .. }
             | Command::Off { .. }

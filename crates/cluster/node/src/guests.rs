@@ -87,6 +87,12 @@ impl Node {
         self.host.vm_usage(limit).await
     }
 
+    /// The directory for the screenshots of backup proofs.
+    #[must_use]
+    pub fn screenshots(&self) -> std::path::PathBuf {
+        self.inner.options.directory.with_file_name("screenshots")
+    }
+
     /// Seconds that a guest may take to freeze its file systems.
     #[must_use]
     pub fn freeze_timeout(&self) -> u32 {

@@ -64,6 +64,13 @@ pub enum Source {
         /// Volume ID.
         id: String,
     },
+    /// An independent copy of a snapshot of a volume of the same pool. Release 30bc503b refuses this.
+    Snapshot {
+        /// Volume ID.
+        id: String,
+        /// Snapshot name.
+        name: String,
+    },
     /// A backup in one of the pool's repositories.
     Backup {
         /// Repository name.

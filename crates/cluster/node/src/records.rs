@@ -51,7 +51,7 @@ impl Node {
     }
 
     /// The command behind [`Self::set_record`].
-    pub(crate) fn record_command(
+    pub fn record_command(
         &self,
         name: &str,
         expect: u64,

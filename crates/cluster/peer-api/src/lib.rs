@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 pub mod backups;
+pub mod files;
 mod service;
 pub mod site;
 pub mod snapshots;
@@ -71,6 +72,10 @@ node::routes! {
     VOLUMES: SiteOrMember "pool" (SignedCall) -> Encoded;
     /// A signed [`backups::Request`].
     BACKUPS: SiteOrMember "vm-backup" (SignedCall) -> Encoded;
+    /// A signed [`files::Request`].
+    FILES: SiteOrMember "vm-files" (SignedCall) -> Encoded;
+    /// The screenshot of the last backup proof of the VM with this UUID, in Base64.
+    PROOF_SCREENSHOT: Node "proof-screenshot" (String) -> Result<String, Problem>;
     /// A step of a VM's snapshot on its SAN.
     SNAPSHOT: SiteOrMember "vm-snapshot" ((snapshots::Group, snapshots::Request)) -> Encoded;
     /// Has a VM's owner freeze the guest for the cut of a snapshot.

@@ -61,7 +61,7 @@ impl<'a> Guest<'a> {
             Stand::Left => return Err(MoveError::Left.into()),
             Stand::Torn => return Err(MoveError::Torn.into()),
             // Whoever resumes it has it announced.
-            Stand::Whole | Stand::Comes if paused => return Ok(()),
+            Stand::Whole | Stand::Comes if paused => return self.throttle(&mut monitor).await,
             Stand::Whole | Stand::Comes => self.run(host, &mut monitor).await?,
         }
         monitor.ask(&ANNOUNCEMENT).await?;
@@ -138,6 +138,18 @@ impl<'a> Guest<'a> {
             self.take_directory(host)?;
         }
         host.watch(self.place);
+        Ok(())
+    }
+
+    async fn throttle(self, monitor: &mut Monitor) -> Result<(), Trouble> {
+        for drive in self
+            .machine
+            .drives
+            .iter()
+            .filter(|it| !it.limits.is_unlimited())
+        {
+            vm::hotplug::throttle(monitor, drive, drive.limits).await?;
+        }
         Ok(())
     }
 

@@ -40,6 +40,7 @@ pub mod client;
 pub mod cluster;
 pub mod cluster_pools;
 pub mod creation;
+pub mod files;
 pub mod gateway;
 pub mod health;
 pub mod history;

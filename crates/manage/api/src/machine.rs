@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 mod creation;
 
 pub use cluster::guest::{Ask, Ending, Guest, GuestState, Inside, Journey, Phase, Progress, Waits};
-pub use cluster::machine::{Bus, Card, Drive, Firmware, Mac, Machine, NicModel};
+pub use cluster::inventory::{Labels, selected_tag};
+pub use cluster::machine::{Bus, Card, DiskLimits, Drive, Firmware, Mac, Machine, NicModel};
 pub use cluster::room::BASELINE;
 pub use creation::{CLOUD_INIT_BYTES_MAX, CloudInit, NewVm, NewVmClone, Os, VmTemplate};
 
@@ -80,6 +81,43 @@ pub struct MachineView {
     /// True if the VM is saved and resumes at its next start, otherwise absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved: Option<bool>,
+    /// Notes and tags.
+    #[serde(flatten)]
+    pub labels: Labels,
+    /// What changes at the next start. Returned only for a single VM.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending: Vec<PendingVmChange>,
+}
+
+/// A setting that differs between a running or saved VM and its definition.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct PendingVmChange {
+    /// The setting or device, such as `memory` or `NIC 0`.
+    pub setting: String,
+    /// The value in effect.
+    pub now: String,
+    /// The value from the next start.
+    pub next: String,
+}
+
+/// The new name of a VM.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct RenameVm {
+    /// An unused name.
+    pub name: String,
+}
+
+/// A change to the notes and tags of a VM.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LabelVm {
+    /// Replace the notes.
+    pub notes: Option<String>,
+    /// Tags to add: letters, digits, `-`, `_` and `.`. Letter case does not matter.
+    pub add_tags: Vec<String>,
+    /// Tags to remove.
+    pub remove_tags: Vec<String>,
 }
 
 /// A possible destination of a VM.

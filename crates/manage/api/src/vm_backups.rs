@@ -80,6 +80,9 @@ pub struct VmBackup {
     pub repository: String,
     /// VM name.
     pub vm: String,
+    /// The name that the VM has now, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renamed_to: Option<String>,
     /// UUID of the VM.
     pub uuid: String,
     /// ID of the cluster that made the backup.
@@ -101,6 +104,18 @@ pub struct VmBackup {
 }
 
 impl VmBackup {
+    /// The present name of the VM, or else its name in the backup.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.renamed_to.as_ref().unwrap_or(&self.vm)
+    }
+
+    /// Whether the VM has this name now, or had it at the time of the backup.
+    #[must_use]
+    pub fn is_of(&self, name: &str) -> bool {
+        self.vm == name || self.name() == name
+    }
+
     /// The first 8 digits of the ID.
     #[must_use]
     pub fn short_id(&self) -> &str {
@@ -138,6 +153,9 @@ pub struct RestoreVm {
     /// Generate a new UUID and new MAC addresses, even if no VM of this cluster has the original ones.
     #[serde(default)]
     pub new_identity: bool,
+    /// Leave the cables of all NICs unplugged.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disconnected: bool,
     /// Start the VM.
     #[serde(default)]
     pub start: bool,
@@ -149,7 +167,7 @@ pub struct RestoreVm {
 pub struct VmSchedule {
     /// Name of the schedule: 1 to 40 letters, digits, `-`, `_` and `.`.
     pub name: String,
-    /// VM names. Empty means every VM that has a pool disk, including VMs created later. Each run and a health check
+    /// VM names, and `tag:NAME` for the VMs that have a tag at each run. Empty means every VM that has a pool disk, including VMs created later. Each run and a health check
     /// name the other VMs.
     #[serde(default)]
     pub vms: Vec<String>,
@@ -171,6 +189,12 @@ pub struct VmSchedule {
     /// If a snapshot does not fit, delete the VM's oldest snapshots from this schedule, except the newest and locked ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub delete_when_full: bool,
+    /// Prove each VM's new backup once in this period. A VM's old backups then expire only after a proof has passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prove: Option<Period>,
+    /// Seconds for which a proof waits for the guest agent. Default: 600.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_timeout: Option<u32>,
     /// A paused schedule neither runs nor deletes anything.
     #[serde(default)]
     pub paused: bool,
@@ -194,6 +218,43 @@ pub struct VmScheduleView {
     pub problem: Option<String>,
     /// The node on which a run is in progress.
     pub running_on: Option<String>,
+}
+
+/// The last proof of a VM's backup: a restore without a network, and a boot until the guest agent responds.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub struct BackupProof {
+    /// VM name.
+    pub vm: String,
+    /// UUID of the VM.
+    pub uuid: String,
+    /// The first 8 digits of the backup's ID.
+    pub backup: String,
+    /// The backup's repository.
+    pub repository: String,
+    /// The point in time that the backup holds.
+    #[schemars(with = "String", extend("format" = "date-time"))]
+    pub created: Timestamp,
+    /// When the proof began.
+    #[schemars(with = "String", extend("format" = "date-time"))]
+    pub time: Timestamp,
+    /// Why the proof failed. Null if it passed.
+    pub problem: Option<String>,
+    /// The node that keeps the screenshot, if there is one.
+    pub screenshot_on: Option<String>,
+}
+
+/// A backup to prove.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProveBackup {
+    /// A backup ID, or a VM name for its newest backup.
+    pub backup: String,
+    /// Search only this repository.
+    pub repository: Option<String>,
+    /// Pool for the temporary disks. Default: a pool that has the backup's repository.
+    pub pool: Option<String>,
+    /// Seconds to wait for the guest agent. Default: 600.
+    pub boot_timeout: Option<u32>,
 }
 
 const fn is_zero(days: &u16) -> bool {

@@ -30,6 +30,16 @@ pub struct ResizeVmDisk {
     pub size: u64,
 }
 
+/// I/O limits for a VM's disk. Omitted fields keep their values, and 0 removes a limit.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LimitVmDisk {
+    /// Reads and writes per second.
+    pub iops: Option<u64>,
+    /// Bytes read and written per second.
+    pub bandwidth: Option<u64>,
+}
+
 /// The destination of a VM's disk.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]

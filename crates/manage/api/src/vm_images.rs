@@ -166,6 +166,9 @@ pub struct ExportImport {
     /// Generate a new UUID and new MAC addresses.
     #[serde(default)]
     pub new_identity: bool,
+    /// Check the export, and create nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// Start the VM.
     #[serde(default)]
     pub start: bool,

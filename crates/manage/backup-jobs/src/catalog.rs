@@ -87,7 +87,7 @@ fn by_id<'a>(backups: &'a [BackupInfo], id: &str) -> Result<Option<&'a BackupInf
 /// The backup with this ID, or the newest backup of the device with this name.
 ///
 /// Several devices can have had the name. The local one with `naa` comes first, and then those of `host`.
-pub(crate) fn find<'a>(
+pub fn find<'a>(
     backups: &'a [BackupInfo],
     wanted: &str,
     host: &str,

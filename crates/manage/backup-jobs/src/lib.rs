@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod browse;
 pub mod catalog;
 mod configuration;
 mod details;
@@ -25,6 +26,7 @@ pub mod sets;
 mod worker;
 
 pub use backup::VmDisk;
+pub use browse::BackupDisk;
 pub use configuration::is_configuration;
 pub use queue::{Job, Jobs, repository};
 pub use restore::Restore;

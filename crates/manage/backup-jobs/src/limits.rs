@@ -46,3 +46,9 @@ pub(crate) const CONFIGURATION_AGE_MIN: Duration = Duration::from_hours(7 * 24);
 
 /// Expired configuration backups for each host that start a prune.
 pub(crate) const CONFIGURATION_BACKLOG: usize = 30;
+
+/// Chunks of 1 MiB that are cached while a backup is browsed.
+pub(crate) const CACHED_CHUNKS: usize = 64;
+
+/// Time for which a failing read of a browsed backup is retried, in seconds.
+pub(crate) const BROWSE_RETRY_SECONDS: u32 = 60;

@@ -52,6 +52,7 @@ pub fn complete(backups: &[BackupInfo]) -> Vec<VmBackup> {
             id: id.clone(),
             repository: backup.repository.clone(),
             vm: vm.name.clone(),
+            renamed_to: None,
             uuid: vm.uuid.clone(),
             cluster: vm.cluster.clone(),
             created: backup.created,

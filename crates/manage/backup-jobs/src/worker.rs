@@ -192,6 +192,8 @@ impl Session {
             transfer_rate: NonZeroU64::new(worker.repository.transfer_rate),
             retry_seconds: if worker.task.is_some() {
                 limits::JOB_RETRY_SECONDS
+            } else if matches!(operation, Operation::Browse { .. }) {
+                limits::BROWSE_RETRY_SECONDS
             } else {
                 limits::QUERY_RETRY_SECONDS
             },
@@ -282,6 +284,14 @@ impl Handler for Relay<'_> {
     fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.reporting.send_replace(true);
         self.device.write(offset, data)
+    }
+
+    fn details(&mut self, details: serde_json::Value) {
+        self.device.details(details);
+    }
+
+    fn next_chunk(&mut self, previous: Result<(), String>) -> io::Result<(usize, u64)> {
+        self.device.next_chunk(previous)
     }
 
     fn zero(&mut self, bytes: Range<u64>) -> io::Result<()> {

@@ -5,6 +5,7 @@
 mod backups;
 mod ceph_access;
 pub mod devices;
+mod files;
 mod gateway_hosts;
 pub mod gateways;
 mod goal;

@@ -78,3 +78,24 @@ pub(crate) const CEPH_START_WAIT: Duration = Duration::from_secs(1800);
 
 /// Pause between two such attempts.
 pub(crate) const CEPH_START_POLL: Duration = Duration::from_secs(2);
+
+/// Backups and snapshots whose files are browsed at the same time. Each needs about 1 GiB of memory.
+pub(crate) const FILE_SESSIONS_MAX: usize = 3;
+/// Time without a request after which a browsed backup or snapshot is closed.
+pub(crate) const FILE_SESSION_IDLE: Duration = Duration::from_secs(300);
+/// Unfinished listings and downloads of one backup or snapshot. They run one after the other.
+pub(crate) const FILE_JOBS_MAX: usize = 8;
+/// Time after which a download whose client has stopped reading gives way to a waiting request.
+pub(crate) const FILE_CLIENT_WAIT: Duration = Duration::from_secs(15);
+/// How long a request waits for its part.
+pub(crate) const FILE_POLL: Duration = Duration::from_secs(5);
+/// Time without output and without a disk read after which the file reader counts as hung.
+pub(crate) const FILE_READER_STALL: Duration = Duration::from_secs(600);
+/// Bytes in one part of a download: whole tar blocks and whole Base64 groups.
+pub(crate) const FILE_PART_BYTES: usize = 768 << 10;
+/// Entries in one part of a listing.
+pub(crate) const FILE_PART_ENTRIES: usize = 500;
+/// Output of one command of the file reader, such as the names in a folder, in bytes.
+pub(crate) const FILE_OUTPUT_BYTES_MAX: usize = 64 << 20;
+/// Length of a path, in bytes.
+pub(crate) const FILE_PATH_BYTES_MAX: usize = 2000;

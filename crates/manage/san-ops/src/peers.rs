@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod disk_grant;
+pub mod files;
 mod following;
 pub mod snapshots;
 pub mod volumes;

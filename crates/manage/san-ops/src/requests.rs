@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod device_owner;
+pub mod files;
 pub mod pools;
 pub mod schedules;
 pub mod snapshot_exports;

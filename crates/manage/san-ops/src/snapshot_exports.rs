@@ -139,7 +139,11 @@ impl Exports {
     }
 }
 
-async fn serve(socket: PathBuf, name: String, source: Source) -> Result<nbd::Handle> {
+pub(crate) async fn serve(
+    socket: PathBuf,
+    name: String,
+    source: impl Image,
+) -> Result<nbd::Handle> {
     let limits = nbd::Limits {
         bytes: limits::SNAPSHOT_EXPORT_BYTES_MAX,
         connection_bytes: limits::SNAPSHOT_EXPORT_BYTES_MAX / 2,

@@ -22,6 +22,7 @@ pub struct Inner {
     host: HostOps,
     pub(crate) backups: backup_jobs::Jobs,
     pub(crate) exports: Exports,
+    pub(crate) files: crate::files::Sessions,
     pub(crate) pools: pool_state::State,
     pub(crate) schedules: schedule_state::State,
 }
@@ -33,6 +34,7 @@ impl SanOps {
             backups: backup_jobs::Jobs::open(host.data_dir().path()),
             host,
             exports: Exports::default(),
+            files: crate::files::Sessions::default(),
             pools: pool_state::State::default(),
             schedules: schedule_state::State::new(),
         })))

@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 mod discovery;
 mod disks;
 mod events;
+mod files;
 mod folder;
 mod health;
 mod history;
@@ -64,6 +65,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(discovery::routes())
         .merge(disks::routes())
         .merge(events::routes())
+        .merge(files::routes())
         .merge(health::routes())
         .merge(history::routes())
         .merge(initiator::routes())

@@ -134,6 +134,12 @@ fn management_routes(routes: Routes) -> Routes {
             call.once(backups::serve(call.san(), call.cluster.clone(), signed))
                 .await
         })
+        .on(::peer_api::FILES, |call, signed| async move {
+            Ok(san_ops::peers::files::serve(call.san(), call.cluster.clone(), signed).await)
+        })
+        .on(::peer_api::PROOF_SCREENSHOT, |call, uuid| async move {
+            Ok(vm_ops::stored_screenshot(vm_ops::Node::new(call.node()?), uuid).await)
+        })
         .on(::peer_api::SNAPSHOT, |call, (group, step)| async move {
             let work = snapshots::serve(call.san(), call.cluster.clone(), group, step);
             call.once(work).await

@@ -19,7 +19,14 @@ use crate::store::{Record, Store};
 
 /// A task in progress. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Running(pub(crate) Arc<Shared>);
+pub struct Running(pub(crate) Arc<Shared>, Scope);
+
+/// Whether the work of a handle completes the task.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Scope {
+    Whole,
+    Part,
+}
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -34,14 +41,17 @@ pub(crate) struct Shared {
 
 impl Running {
     pub(crate) fn new(record: Record, store: Store, is_counted: bool) -> Self {
-        Self(Arc::new(Shared {
-            task: watch::Sender::new(record.task),
-            goal: record.goal.into(),
-            is_counted,
-            is_cancelled: AtomicBool::new(false),
-            reported: Mutex::default(),
-            store,
-        }))
+        Self(
+            Arc::new(Shared {
+                task: watch::Sender::new(record.task),
+                goal: record.goal.into(),
+                is_counted,
+                is_cancelled: AtomicBool::new(false),
+                reported: Mutex::default(),
+                store,
+            }),
+            Scope::Whole,
+        )
     }
 
     /// The task as it is now.
@@ -70,9 +80,18 @@ impl Running {
     /// Stores how to recognize the task's success. Call this before the step that completes the work: if the service
     /// stops, its next start passes the goal to [`Tasks::resume`](crate::Tasks::resume).
     pub async fn set_goal(&self, goal: &(impl Serialize + Sync)) {
+        if self.1 == Scope::Part {
+            return;
+        }
         *self.0.goal.lock() = serde_json::to_value(goal).ok();
         self.save();
         self.0.store.flush().await;
+    }
+
+    /// A handle for work that is only a part of the task. Its goals are ignored.
+    #[must_use]
+    pub fn part(&self) -> Self {
+        Self(Arc::clone(&self.0), Scope::Part)
     }
 
     /// Reports progress in bytes. Returns false if the work should end.

@@ -5,11 +5,12 @@
 
 pub(crate) mod backup;
 pub(crate) mod catalog;
-mod definition;
+pub(crate) mod definition;
 pub(crate) mod health;
 pub(crate) mod latest;
 mod limits;
 
+pub(crate) mod proof;
 pub(crate) mod restore;
 pub(crate) mod rollback;
 

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use api::Result;
 use cluster::Command;
+use cluster::command::Next;
 use cluster::events::{Code, Note};
-use cluster::model::{Epoch, Life};
+use cluster::guest::Ending;
+use cluster::model::{Epoch, Life, Wish};
 use cluster::pool::{Intent, PoolCommand};
 use futures_util::future::join_all;
 use peer_api::volumes::Volumes;
 use tokio::time::timeout;
 
-use crate::database::ask;
+use crate::database::{ask, own_disks};
 use crate::operation::is_active;
 use crate::{Node, San, limits, look};
 
@@ -60,6 +62,57 @@ pub(crate) async fn discard_abandoned(node: &Node) {
         && let Err(error) = ask(node, Command::each(abandoned)).await
     {
         tracing::debug!(%error, "cannot discard abandoned tasks");
+    }
+}
+
+/// Takes the next step to delete each temporary VM whose task has ended: a power-off, or the deletion with its disks.
+#[boxed::future]
+pub(crate) async fn delete_temporary_vms(node: &Node) {
+    let steps = look(node, |state| {
+        let is_over = |intent: &String| state.intents.get(intent).is_none_or(|it| it.discard);
+        let mut steps = Vec::new();
+        for (name, standing) in state
+            .roles
+            .iter()
+            .filter(|(_, it)| it.temporary.as_ref().is_some_and(is_over))
+        {
+            let (disks, name) = (own_disks(state, name, &standing.role), name.clone());
+            let step = match &standing.at {
+                Some(_)
+                    if standing.ending == Ending::SwitchOff
+                        && standing.role.wish == Wish::Offline =>
+                {
+                    continue;
+                }
+                Some(at) => Command::End {
+                    name,
+                    epoch: at.epoch,
+                    ending: Ending::SwitchOff,
+                    next: Next::Off,
+                },
+                None if standing.role.wish == Wish::Online => Command::WishRole {
+                    name,
+                    wish: Wish::Offline,
+                },
+                None if !standing.left.is_empty() => continue,
+                None => Command::each(
+                    [Command::RemoveRole { name }]
+                        .into_iter()
+                        .chain(disks.into_iter().map(|name| Command::DeleteDisk { name })),
+                ),
+            };
+            // In a later state, the names could belong to others.
+            steps.push(Command::Given {
+                changes: state.changes,
+                command: Box::new(step),
+            });
+        }
+        steps
+    });
+    for step in steps {
+        if let Err(error) = ask(node, step).await {
+            tracing::debug!(%error, "cannot delete a temporary VM yet");
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reads and changes the cluster database, with errors as API problems.
 
 use api::{Problem, Result, problem};
+use cluster::model::{Kind, Role};
 use cluster::pool::{Pool, Volume};
 use cluster::{Command, Refusal, State};
 use host_ops::cluster_problem;
@@ -80,4 +81,27 @@ pub(crate) fn free_name(state: &State, stem: &str) -> String {
     names
         .find(|name| !state.disks.contains_key(name))
         .unwrap_or_default()
+}
+
+/// Refuses `what` below the feature level that has it.
+pub(crate) fn require_sites_level(node: &Node, what: &str) -> Result<()> {
+    match look(node, |state| state.settings.feature_level >= cluster::SITES) {
+        true => Ok(()),
+        false => Err(
+            problem!(Refused, "{what} requires feature level {}", cluster::SITES)
+                .next("upgrade all members, then run `sanctum cluster upgrade`"),
+        ),
+    }
+}
+
+/// The pool disks that only this VM uses, without ISO images.
+pub(crate) fn own_disks(state: &State, vm: &str, role: &Role) -> Vec<String> {
+    let own = role.resources.values().filter_map(|resource| {
+        let Kind::Disk { disk } = &resource.kind else {
+            return None;
+        };
+        let volume = state.disks.get(disk)?.volume.as_ref()?;
+        (!volume.iso && state.roles_of_disk(disk).all(|role| role == vm)).then(|| disk.clone())
+    });
+    own.collect()
 }

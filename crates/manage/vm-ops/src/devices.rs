@@ -1,6 +1,7 @@
 //! Requests a change to a VM's devices, and follows it. The VM's owner carries it out even if this task ends.
 
 mod disks;
+mod saving;
 
 use api::machine::NewCard;
 use api::vm_devices::{SetVmCdrom, SetVmNic};
@@ -153,6 +154,47 @@ impl Vm {
             "upgraded VM {name} to hardware revision {HARDWARE} from its next start; its NICs keep their MAC addresses, \
              but may get new names in the guest"
         ))
+    }
+
+    pub(crate) async fn revert(self) -> Result<String> {
+        let (name, changes) = (self.name.clone(), self.changes);
+        if self.standing.next.is_none() && self.standing.at.is_none() {
+            return Err(problem!(
+                Refused,
+                "VM {name} is not running, so changes to it have already been applied"
+            )
+            .next("undo them with `sanctum vm set`"));
+        }
+        if self.standing.next.is_none() {
+            return Ok(format!("found no pending changes of VM {name}"));
+        }
+        let last = self.standing.device_change.as_ref();
+        if last.is_some_and(|it| {
+            it.edit.is_removal()
+                && it.phase != Phase::Done
+                && self
+                    .standing
+                    .at
+                    .as_ref()
+                    .is_some_and(|at| at.epoch == it.placement)
+        }) {
+            return Err(problem!(
+                Refused,
+                "the guest of VM {name} was asked to release a device, and may still do so"
+            )
+            .next("restart the VM, then add the device again"));
+        }
+        let command = Box::new(Command::SetRole {
+            name,
+            role: Box::new(self.standing.role),
+        });
+        goal::complete(
+            &self.node,
+            Command::Given { changes, command },
+            &self.running,
+        )
+        .await?;
+        Ok(format!("discarded the pending changes of VM {}", self.name))
     }
 
     /// The wanted definition after an edit, with generated MAC addresses.

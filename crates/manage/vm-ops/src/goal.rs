@@ -77,6 +77,7 @@ fn summary(state: &State) -> BTreeMap<String, Value> {
         [
             (format!("role {name}"), resources),
             (format!("wish {name}"), wish),
+            (format!("labels {name}"), hash(json!(standing.labels))),
         ]
     });
     disks.chain(roles).collect()

@@ -9,10 +9,11 @@ use std::time::Duration;
 use api::{Code, Problem, Result, problem};
 use async_trait::async_trait;
 use boxed::BoxFuture;
-use cluster::guest::Ask;
+use cluster::guest::{Ask, Guest};
 use cluster::model::{Disk, Epoch, NodeId};
 use cluster::{Command, State};
 use jiff::Timestamp;
+use node::connector::Duplex;
 use node::jobs::Attached;
 use node::links::{CallError, Place};
 use node::member::AskError;
@@ -45,6 +46,13 @@ pub trait Database {
     fn changed(&self) -> BoxFuture<'static, bool>;
     /// The revision and content of a shared record.
     fn record(&self, name: &str) -> Result<(u64, Option<Value>), RecordError>;
+    /// The command behind [`Self::set_record`], to commit it with others.
+    fn record_command(
+        &self,
+        name: &str,
+        expect: u64,
+        content: &Value,
+    ) -> Result<Command, RecordError>;
     /// Replaces a shared record if it still has the revision `expect`.
     async fn set_record(
         &self,
@@ -97,7 +105,11 @@ pub trait Guests {
     /// The size of a cluster disk, if this node reaches it.
     async fn disk_size(&self, disk: &str) -> Option<u64>;
     /// Controls a running VM.
-    async fn guest(&self, vm: &str, ask: Ask) -> Result<()>;
+    async fn guest(&self, vm: &str, ask: Ask) -> Result<Guest>;
+    /// A VNC connection to the screen of a running VM.
+    async fn screen(&self, vm: &str) -> Result<Box<dyn Duplex>>;
+    /// The directory for the screenshots of backup proofs.
+    fn screenshots(&self) -> std::path::PathBuf;
     /// Runs `action`, if possible with the guest frozen. Returns why it was not.
     async fn while_frozen(&self, vm: &str, action: BoxFuture<'_, ()>) -> Option<String>;
 }

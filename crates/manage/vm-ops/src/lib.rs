@@ -7,6 +7,7 @@
 
 mod backups;
 mod cleanup;
+mod clone;
 mod create;
 mod database;
 mod devices;
@@ -19,9 +20,11 @@ mod limits;
 mod monitor;
 mod operation;
 mod outcome;
+mod pending;
 pub mod requests;
 pub mod role_definition;
 mod san;
+mod screenshot;
 mod service;
 mod snapshot;
 #[cfg(test)]
@@ -35,7 +38,9 @@ pub use host::Node;
 use host::look;
 use operation::Operation;
 pub use outcome::resume_tasks;
+pub use pending::pending_changes;
 use san::San;
+pub use screenshot::stored as stored_screenshot;
 pub use service::VmOps;
 pub use snapshot::freeze_and_cut as freeze_snapshot;
 

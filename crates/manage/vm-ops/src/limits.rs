@@ -41,3 +41,10 @@ pub(crate) const UPLOAD_DIRECTORY_BYTES_MAX: usize = 1024;
 pub(crate) const UPLOAD_FILE_NAME_BYTES_MAX: usize = 255;
 /// How long a node waits for a SAN that has become unreachable during one of its tasks.
 pub(crate) const SAN_OUTAGE_MAX: Duration = Duration::from_secs(300);
+
+/// How often a change of notes or tags is repeated after another change of the cluster came first.
+pub(crate) const CONFLICT_RETRIES: usize = 8;
+/// Time for a screenshot.
+pub(crate) const SCREENSHOT_TIME: Duration = Duration::from_secs(30);
+/// Width and height of a screenshot, in pixels.
+pub(crate) const SCREENSHOT_PIXELS_MAX: usize = 4096;

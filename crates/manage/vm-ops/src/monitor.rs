@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use peer_api::volumes::Volumes;
 use tokio::time::timeout;
 
-use crate::cleanup::{delete_discarded, discard_abandoned};
+use crate::cleanup::{delete_discarded, delete_temporary_vms, discard_abandoned};
 use crate::database::{self};
 use crate::san::San;
 use crate::{Node, limits, look};
@@ -132,7 +132,10 @@ impl Monitor {
         // Separate loops, so that an unreachable SAN does not keep a role locked.
         tokio::join!(
             repeat(host, limits::SWEEP, |node| async move {
-                discard_abandoned(&node).await
+                discard_abandoned(&node).await;
+                if node.leads() {
+                    delete_temporary_vms(&node).await;
+                }
             }),
             repeat(host, limits::SWEEP, |node| async move {
                 if node.leads()

@@ -3,5 +3,7 @@
 pub mod backups;
 pub mod devices;
 pub mod disks;
+pub mod files;
 pub mod images;
+pub mod inventory;
 pub mod lifecycle;

@@ -40,6 +40,7 @@ pub fn role(state: &Database, name: &str, text: RoleText, wish: Wish) -> Result<
     };
     check_addresses(state, &role)?;
     give_addresses(state, name, &mut role.resources)?;
+
     let settled = state.settle(name, &mut role);
     settled.map_err(|refusal| cluster_problem(AskError::from(refusal)))?;
     Ok(role)
@@ -94,12 +95,9 @@ pub fn role_of(new: NewMachine) -> Result<RoleText> {
     let disks = disks.map(|(number, disk)| (number, disk, new.bus));
     let optical = optical.into_iter().zip(new.optical);
     let optical = optical.map(|(number, disk)| (number, disk, Bus::Optical));
-    let drives = disks.chain(optical).map(|(number, disk, bus)| Drive {
-        number,
-        on: add(&format!("disk{number}"), disk),
-        bus,
-        reservations: false,
-    });
+    let drives = disks
+        .chain(optical)
+        .map(|(number, disk, bus)| Drive::new(number, add(&format!("disk{number}"), disk), bus));
     let drives = drives.collect();
     let cards = (0..=u8::MAX).zip(new.cards).map(|(number, card)| Card {
         number,

@@ -42,6 +42,12 @@ impl Transport<backups::Request> for San {
     }
 }
 
+impl Transport<peer_api::files::Request> for San {
+    fn send(&self, request: peer_api::files::Request) -> BoxFuture<'_, Encoded> {
+        Box::pin(async move { self.call(peer_api::FILES, &request).await })
+    }
+}
+
 impl San {
     pub(crate) fn at(node: &Node, host: PoolHost) -> Self {
         Self {
@@ -54,6 +60,11 @@ impl San {
     pub(crate) fn of(node: &Node, pool: &str) -> Self {
         let (node, pool, host) = (node.clone(), pool.to_owned(), OnceCell::new());
         Self { node, pool, host }
+    }
+
+    /// The name of the host, once it is chosen.
+    pub(crate) fn host(&self) -> &str {
+        self.host.get().map_or("", String::as_str)
     }
 
     /// Waits for the end of the task that a request has started.
@@ -86,6 +97,13 @@ impl San {
             .await;
         answer.map_err(|error| {
             let code = match error {
+                CallError::Refused { status: 404, .. } if route.name == peer_api::FILES.name => {
+                    return api::problem!(
+                        Refused,
+                        "{san} runs a release that cannot restore files"
+                    )
+                    .next("upgrade Sanctum on the SAN");
+                }
                 CallError::Refused { .. } => Code::Refused,
                 _ => Code::Busy,
             };

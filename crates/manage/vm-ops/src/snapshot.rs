@@ -59,7 +59,7 @@ impl Transport<Request> for VmSnapshot {
 }
 
 impl VmSnapshot {
-    /// A snapshot of all disks of a VM except its CD-ROMs. One working gateway performs all steps.
+    /// A snapshot of all disks of a VM except its CD-ROMs and a state disk in a pool. One working gateway performs all steps.
     pub(crate) async fn of(node: &Node, vm: &str, name: &str) -> Result<Self> {
         let (mut group, sans) = look(node, |state| with_sans(state, vm, name))?;
         group.san = node.choose_san(&sans).await;
@@ -135,10 +135,14 @@ fn with_sans(state: &cluster::State, vm: &str, name: &str) -> Result<(Group, Vec
         let Kind::Disk { disk } = &resource.kind else {
             continue;
         };
-        if machine
-            .drives
-            .iter()
-            .any(|drive| drive.on == *on && drive.bus == Bus::Optical)
+        // A rollback discards saved memory, so a pool need not keep copies of it.
+        let is_memory =
+            machine.memory_on.as_ref() == Some(on) && database::volume_of(state, disk).is_ok();
+        if is_memory
+            || machine
+                .drives
+                .iter()
+                .any(|drive| drive.on == *on && drive.bus == Bus::Optical)
         {
             continue;
         }

@@ -1,6 +1,8 @@
 //! Runs each operation that creates, deletes or replaces data under the step driver.
 
+mod inventory;
 mod node;
+mod proofs;
 mod retention;
 mod running;
 mod san;
@@ -107,6 +109,8 @@ fn snapshots<'a>(
     let (safety, own): (Vec<_>, Vec<_>) = volume
         .snapshots
         .iter()
+        // The next clone deletes these, which `tests/running.rs` checks.
+        .filter(|it| !it.0.name.starts_with("clone-"))
         .partition(|it| it.0.name.starts_with("before-rollback"));
     let is_replaced = volume.data == "old" && !own.is_empty();
     assert!(
@@ -233,6 +237,9 @@ impl Scenario for Operation {
         let node = ops.node().unwrap();
         running::settle(site, &node).await;
         cleanup::discard_abandoned(&node).await;
+        // One step stops a temporary VM, and the next deletes it.
+        cleanup::delete_temporary_vms(&node).await;
+        cleanup::delete_temporary_vms(&node).await;
         assert_eq!(
             cleanup::delete_discarded(&node, Epoch::default()).await,
             None
@@ -244,6 +251,13 @@ impl Scenario for Operation {
         let (state, san) = (site.state.lock().clone(), site.san.lock());
         let mut text = format!("{} intents;{due}", state.intents.len());
         let mut orphans = san.volumes.clone();
+        if crate::backups::proof::results::all(&node)
+            .unwrap()
+            .iter()
+            .any(|it| it.problem.is_none())
+        {
+            text += " proved;";
+        }
         for (name, standing) in &state.roles {
             let disks = standing
                 .role

@@ -103,6 +103,11 @@ pub enum Operation {
         /// The backup.
         id: String,
     },
+    /// Sends the chunks that the service asks for, until it closes the socket. Takes no lock, so that it delays no prune.
+    Browse {
+        /// The backups.
+        ids: Vec<String>,
+    },
     /// Checks the repository's structure and that every backup is complete. Returns `Verified`.
     Verify {
         /// Also read and check all stored data.

@@ -26,6 +26,9 @@ pub const PROGRAM: &str = "sanctum-backup";
 /// Protocol version. It is the first message, and the worker refuses any other version.
 pub const VERSION: u32 = 2;
 
+/// Unit of deduplication and of random reads, in bytes.
+pub const CHUNK_SIZE: usize = 1 << 20;
+
 /// A backup stores a LUN as files of this size. The last one can be shorter.
 pub const PIECE_SIZE: u64 = 4 << 20;
 

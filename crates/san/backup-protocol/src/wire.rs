@@ -59,6 +59,10 @@ pub enum Request {
     Write(Range<u64>),
     /// A byte range of any length.
     Zero(Range<u64>),
+    /// Has no reply.
+    Details(serde_json::Value),
+    /// Reports the outcome of the previous chunk. The reply holds the index of a backup and the offset of a chunk.
+    NextChunk(Reply<()>),
     /// The last message. The repository lock is already removed.
     Done(Result<Outcome, Error>),
 }
@@ -87,6 +91,14 @@ pub trait Handler {
 
     /// Backup: fills `buffer` from the snapshot.
     fn read(&mut self, _offset: u64, _buffer: &mut [u8]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Browse: reports the details in the manifest of each backup, in order.
+    fn details(&mut self, _details: serde_json::Value) {}
+
+    /// Browse: waits until a chunk is needed. Its data arrives in [`Self::write`], unless it is all zeros.
+    fn next_chunk(&mut self, _previous: Reply<()>) -> io::Result<(usize, u64)> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
@@ -165,6 +177,8 @@ fn answer_requests(
                 reply(socket, &handler.write(bytes.start, data))?;
             }
             Request::Zero(bytes) => reply(socket, &handler.zero(bytes))?,
+            Request::Details(details) => handler.details(details),
+            Request::NextChunk(previous) => reply(socket, &handler.next_chunk(previous))?,
             Request::Done(result) => return Ok(result),
         }
     }

@@ -111,6 +111,16 @@ impl Command for AddNetdev {
     type Answer = Done;
 }
 
+/// Sets the I/O limits of a drive. Unlike other commands, this one has underscores in its arguments.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
+pub struct Throttle(pub Value);
+
+impl Command for Throttle {
+    const NAME: &'static str = "block_set_io_throttle";
+    type Answer = Done;
+}
+
 /// A child or property of an object.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Property {

@@ -23,6 +23,8 @@ pub struct Hardware {
     pub tpm: bool,
     /// The hypervisor's names for the guest's operating system, in lowercase.
     pub os: String,
+    /// The administrator's notes.
+    pub notes: String,
     /// The BIOS UUID.
     pub uuid: Option<String>,
     /// The bus of each disk, if known: `ide`, `sata`, `scsi`, `nvme` or `virtio`.

@@ -17,12 +17,12 @@ const UNREAD: &[&str] = &[
 const LOGS: &[&str] = &[".log", ".scoreboard", "-ctk.vmdk"];
 
 /// Opens all files of a folder, or the named files with everything that they refer to. With `snapshots`, a disk also
-/// brings the files beside it that hold its newer data. Blocks.
+/// brings the files beside it that hold its newer data. Also returns warnings. Blocks.
 ///
 /// # Errors
 /// A file cannot be read, or the current state of a disk is unclear.
-pub fn gather(paths: &[PathBuf], snapshots: bool) -> Result<Vec<Input>> {
-    let (mut files, mut roots) = (Vec::<Input>::new(), Vec::new());
+pub fn gather(paths: &[PathBuf], snapshots: bool) -> Result<(Vec<Input>, Vec<String>)> {
+    let (mut files, mut roots, mut warnings) = (Vec::<Input>::new(), Vec::new(), Vec::new());
     for path in paths {
         let real = path
             .canonicalize()
@@ -40,9 +40,11 @@ pub fn gather(paths: &[PathBuf], snapshots: bool) -> Result<Vec<Input>> {
             root: root.clone(),
             paths: Vec::new(),
             files: Vec::new(),
+            warnings: Vec::new(),
         };
         roots.push(root);
         folder.collect(path, &real, snapshots)?;
+        warnings.append(&mut folder.warnings);
         for mut file in folder.files {
             // Files from different folders can have the same name.
             if paths.len() > 1 {
@@ -56,7 +58,7 @@ pub fn gather(paths: &[PathBuf], snapshots: bool) -> Result<Vec<Input>> {
             }
         }
     }
-    Ok(files)
+    Ok((files, warnings))
 }
 
 struct Folder {
@@ -64,6 +66,7 @@ struct Folder {
     /// The regular files that references can name.
     paths: Vec<String>,
     files: Vec<Input>,
+    warnings: Vec<String>,
 }
 
 impl Folder {
@@ -287,6 +290,22 @@ impl Folder {
     fn add_snapshots(&mut self) -> Result<()> {
         // VirtualBox has a folder for them.
         self.list("Snapshots")?;
+        // So may Hyper-V, under any name.
+        for (directory, _) in self
+            .entries("")?
+            .iter()
+            .filter(|(_, kind)| kind.is_dir())
+            .take(limits::FILES_MAX)
+        {
+            let files = self.entries(directory).unwrap_or_default().into_iter();
+            self.paths.extend(
+                files
+                    .filter(|(path, kind)| kind.is_file() && ends_with(path, &[".avhdx", ".avhd"]))
+                    .map(|(path, _)| path),
+            );
+        }
+        self.paths.sort();
+        self.paths.dedup();
         // A file that cannot be read is still recognized by its name.
         let header = |path: &String| Links::of(&Input::open(&self.root.join(path)).ok()?).ok();
         let others = Vec::from_iter(
@@ -310,6 +329,10 @@ impl Folder {
                 // An overlay may be a snapshot of this VM, or another VM that was made from it.
                 let is_linked_clone = ends_with(other, &[".vmdk"]) && !other.contains("-0000");
                 if is_child && (links.is_qcow2 || is_linked_clone) {
+                    if !is_snapshot_name(&base.name, other) {
+                        self.warnings.push(format!("{other} is based on {}, and its changes are not imported; if it is a snapshot of this VM, import that file instead", base.name));
+                        continue;
+                    }
                     return Err(base.refuse(
                         format!("is the backing file of {other}, which holds newer data"),
                         format!(
@@ -331,4 +354,10 @@ impl Folder {
         }
         Ok(())
     }
+}
+
+/// Whether an overlay is named like a snapshot of its base. libvirt replaces the extension with the snapshot's name.
+fn is_snapshot_name(base: &str, overlay: &str) -> bool {
+    Path::new(base).file_stem() == Path::new(overlay).file_stem()
+        || overlay.to_lowercase().contains("snap")
 }

@@ -22,6 +22,8 @@ pub struct Partitions {
     pub windows: bool,
     /// The disk appears to have a boot loader.
     pub is_bootable: bool,
+    /// The first sector has code that a BIOS would run.
+    pub has_bios_code: bool,
     /// The first sector of the EFI system partition.
     pub efi: Option<u64>,
     /// The smallest disk that the table fits, in bytes.
@@ -34,6 +36,15 @@ impl Partitions {
 
     /// Reads the start of a disk.
     pub fn read(head: &[u8]) -> Self {
+        let table = Self::read_table(head);
+        let has_code = has_magic(head, 510, b"\x55\xaa") && le(head, 0, 8) != 0;
+        Self {
+            has_bios_code: has_code && !table.needs_uefi,
+            ..table
+        }
+    }
+
+    fn read_table(head: &[u8]) -> Self {
         let mbr = head.get(446..510).unwrap_or_default().chunks(16);
         // The boot sector of a file system has the same signature.
         if !has_magic(head, 510, b"\x55\xaa")
@@ -62,6 +73,7 @@ impl Partitions {
                     .clone()
                     .any(|entry| (entry[0], entry[4]) == (MBR_ACTIVE, MBR_NTFS)),
                 end: ends.max().unwrap_or(0) * 512,
+                ..Self::default()
             };
         }
         if !has_magic(head, 512, b"EFI PART") {
@@ -88,6 +100,7 @@ impl Partitions {
                 .find(|entry| guid(entry) == EFI_SYSTEM)
                 .map(|entry| le(entry, 32, 8)),
             end: le(head, 512 + 32, 8).saturating_add(1).saturating_mul(512),
+            ..Self::default()
         }
     }
 }

@@ -252,7 +252,7 @@ fn the_client_opens_nothing_outside_the_folder() {
         format!("createType=vmfs\n{}", extents.concat()),
     )
     .unwrap();
-    let files = gather(&[folder.join("a.vmdk")], true).unwrap();
+    let (files, _) = gather(&[folder.join("a.vmdk")], true).unwrap();
     assert_eq!(
         Vec::from_iter(files.iter().map(Input::path)),
         ["a.vmdk", "sub/own"]

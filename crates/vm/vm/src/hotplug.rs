@@ -1,8 +1,10 @@
 //! Adds devices to a running QEMU and removes them. Each function can be repeated after an interruption.
 
-use cluster::machine::{Bus, Card, Machine};
+use cluster::machine::{Bus, Card, DiskLimits, Drive, Machine};
 use qmp::command::{CloseTray, Node, QueryNodes};
-use qmp::device::{AddDevice, AddNetdev, DeleteNetdev, DeleteNode, ListObject, SetLink, Unplug};
+use qmp::device::{
+    AddDevice, AddNetdev, DeleteNetdev, DeleteNode, ListObject, SetLink, Throttle, Unplug,
+};
 use qmp::job::AddNode;
 
 use crate::setup::devices::{disk_node, drive_device, netdev, netdev_id, nic_device, nic_id};
@@ -124,6 +126,28 @@ pub async fn add_nic(
 pub async fn set_link(monitor: &mut Monitor, card: &Card) -> Result<(), MonitorError> {
     let (name, up) = (nic_id(card.number), !card.disconnected);
     ignore_refusal(monitor.ask(&SetLink { name, up }).await)
+}
+
+/// Sets the I/O limits of a drive. They stay with the drive when its disk moves, but a migration does not carry them.
+#[boxed::future]
+pub async fn throttle(
+    monitor: &mut Monitor,
+    drive: &Drive,
+    limits: DiskLimits,
+) -> Result<(), MonitorError> {
+    // The guest may have ejected the disk.
+    if Device::Disk(drive.number).is_present(monitor).await? {
+        let child = if drive.bus == Bus::Virtio {
+            "/virtio-backend"
+        } else {
+            ""
+        };
+        let id = format!("/machine/peripheral/{}{child}", drive_id(drive.number));
+        let arguments = serde_json::json!({"id": id, "iops": limits.iops, "iops_rd": 0, "iops_wr": 0,
+            "bps": limits.bandwidth, "bps_rd": 0, "bps_wr": 0});
+        monitor.ask(&Throttle(arguments)).await?;
+    }
+    Ok(())
 }
 
 /// Replaces or removes the disc of a CD-ROM drive.

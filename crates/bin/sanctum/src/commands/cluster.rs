@@ -27,6 +27,7 @@ use ipnet::IpNet;
 
 use user_text::address::with_prefix as address;
 
+pub(crate) use self::file::random_uuid;
 use super::target::word;
 use crate::cli::Context;
 use crate::commands::backup_file::{BackupFile, Scope};

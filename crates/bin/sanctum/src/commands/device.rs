@@ -27,6 +27,16 @@ pub(crate) enum Command {
         #[arg(value_name = "DEVICE")]
         name: String,
     },
+    /// List or download files from a backup or snapshot of a device
+    #[command(
+        after_help = "Examples:\n  sanctum device files disk0\n  sanctum device files disk0 /sda1/etc/hosts --to ."
+    )]
+    Files {
+        /// Device name
+        device: String,
+        #[command(flatten)]
+        files: crate::commands::files::Files,
+    },
     /// Create a device
     #[command(subcommand)]
     Create(Box<Create>),
@@ -255,6 +265,7 @@ impl Command {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let client = &context.client;
         match self {
+            Self::Files { device, files } => Box::pin(files.run(context, None, Some(device))).await,
             Self::List => view::list(context).await,
             Self::Show { name } => view::show(context, &client.device(&name).await?),
             Self::Create(create) => add(context, create.into_device()?).await,

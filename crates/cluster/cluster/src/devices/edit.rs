@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Bus, Card, Drive, HOT_PLUG, Machine};
+use crate::machine::{Bus, Card, DiskLimits, Drive, HOT_PLUG, Machine};
 use crate::model::{Kind, Resource, Role};
 
 /// A change to one device. Disks are named as cluster disks.
@@ -37,6 +37,10 @@ pub enum Edit {
         /// Limit in bytes per second, or 0.
         bandwidth: u64,
     },
+    /// Replaces the I/O limits of this disk.
+    LimitDisk(String, DiskLimits),
+    /// Gives a VM that has no state disk this one.
+    AddStateDisk(String),
     /// Adds a NIC.
     AddNic(Card),
     /// Changes the bridge, VLAN and link state of a NIC.
@@ -53,6 +57,8 @@ impl fmt::Display for Edit {
             Self::SetDisc(number, _) => write!(f, "changing the disc in drive {number}"),
             Self::GrowDisk { disk, .. } => write!(f, "growing disk {disk}"),
             Self::MoveDisk { disk, .. } => write!(f, "moving disk {disk}"),
+            Self::LimitDisk(disk, _) => write!(f, "changing the limits of disk {disk}"),
+            Self::AddStateDisk(disk) => write!(f, "adding state disk {disk}"),
             Self::AddNic(card) => write!(f, "adding NIC {}", card.number),
             Self::SetNic(card) => write!(f, "changing NIC {}", card.number),
             Self::RemoveNic(card) => write!(f, "removing NIC {}", card.number),
@@ -101,6 +107,7 @@ impl Edit {
         match self {
             Self::AddDisk(.., disk)
             | Self::SetDisc(_, Some(disk))
+            | Self::AddStateDisk(disk)
             | Self::MoveDisk { to: disk, .. } => Some(disk),
             _ => None,
         }
@@ -115,9 +122,10 @@ impl Edit {
     /// The existing drive that the change affects.
     pub(crate) fn drive<'a>(&self, role: &'a Role) -> Option<&'a Drive> {
         match self {
-            Self::RemoveDisk(disk) | Self::GrowDisk { disk, .. } | Self::MoveDisk { disk, .. } => {
-                role.drive_with(disk)
-            }
+            Self::LimitDisk(disk, _)
+            | Self::RemoveDisk(disk)
+            | Self::GrowDisk { disk, .. }
+            | Self::MoveDisk { disk, .. } => role.drive_with(disk),
             Self::SetDisc(number, _) => role.machine()?.drive(*number),
             _ => None,
         }
@@ -163,21 +171,18 @@ impl Edit {
     /// Changes a definition. A new disk becomes the resource `resource`. A device that is not there is left alone.
     pub(crate) fn apply(&self, role: &mut Role, resource: &str) -> Result<(), String> {
         let old = self.drive(role).cloned();
-        let machine = role
-            .resources
-            .values_mut()
-            .find_map(|one| match &mut one.kind {
-                Kind::Machine { machine } => Some(machine),
-                _ => None,
-            });
-        let machine = machine.ok_or("the role is not a VM")?;
-        let drive = |number, bus| Drive {
-            number,
-            on: resource.to_owned(),
-            bus,
-            reservations: false,
-        };
+        let machine = role.machine_mut().ok_or("the role is not a VM")?;
+        let drive = |number, bus| Drive::new(number, resource.to_owned(), bus);
         let new = match (self, &old) {
+            (Self::LimitDisk(_, limits), _) => {
+                let own = machine
+                    .drives
+                    .iter_mut()
+                    .filter(|it| Some(&**it) == old.as_ref());
+                own.for_each(|drive| drive.limits = *limits);
+                return Ok(());
+            }
+            (Self::AddStateDisk(disk), _) => return add_state_disk(role, resource, disk),
             (Self::GrowDisk { .. }, _) | (Self::MoveDisk { .. }, None) => return Ok(()),
             (Self::AddDisk(number, bus, disk), _) => Some((drive(*number, *bus), disk)),
             (Self::RemoveDisk(_), _) => None,
@@ -232,6 +237,13 @@ impl Edit {
         replace_resource(role, old.as_ref(), new.map(|(_, disk)| (resource, disk)));
         Ok(())
     }
+}
+
+fn add_state_disk(role: &mut Role, resource: &str, disk: &String) -> Result<(), String> {
+    let machine = role.machine_mut().filter(|it| it.memory_on.is_none());
+    machine.ok_or("the VM already has a state disk")?.memory_on = Some(resource.to_owned());
+    replace_resource(role, None, Some((resource, disk)));
+    Ok(())
 }
 
 /// Removes the resource of a drive, and adds a resource with this name and cluster disk in its place.

@@ -37,13 +37,17 @@ impl Standing {
 
     /// An unused resource name. The old and the new disk of a drive are attached at the same time.
     fn free_resource(&self, edit: &Edit) -> String {
-        let number = match edit {
-            Edit::AddDisk(number, ..) | Edit::SetDisc(number, _) => *number,
-            _ => edit.drive(&self.role).map_or(0, |drive| drive.number),
+        let stem = match edit {
+            Edit::AddStateDisk(_) => "memory".to_owned(),
+            Edit::AddDisk(number, ..) | Edit::SetDisc(number, _) => format!("disk{number}"),
+            _ => format!(
+                "disk{}",
+                edit.drive(&self.role).map_or(0, |drive| drive.number)
+            ),
         };
         let wanted = self.wanted();
-        std::iter::once(format!("disk{number}"))
-            .chain((2..).map(|suffix| format!("disk{number}-{suffix}")))
+        std::iter::once(stem.clone())
+            .chain((2..).map(|suffix| format!("{stem}-{suffix}")))
             .find(|name| {
                 !self.role.resources.contains_key(name) && !wanted.resources.contains_key(name)
             })
@@ -77,7 +81,7 @@ impl State {
         }
     }
 
-    fn check_idle(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn check_idle(&self, name: &str) -> Result<(), Refusal> {
         let change = self
             .roles
             .get(name)
@@ -134,7 +138,12 @@ impl State {
             Some(at) if at.order == Order::Stop || !standing.runs() => {
                 "the VM is starting or stopping: try again when that has finished"
             }
-            Some(_) if standing.is_paused() => "the VM is paused: run `sanctum vm resume` first",
+            Some(_)
+                if standing.is_paused()
+                    && !matches!(edit, Edit::LimitDisk(..) | Edit::AddStateDisk(_)) =>
+            {
+                "the VM is paused: run `sanctum vm resume` first"
+            }
             Some(_) => {
                 return edit
                     .check_live(name, &standing.role)
@@ -273,8 +282,12 @@ impl State {
             change.reserved = Some(old_name.clone());
         }
         self.placed(name, change.placement)?.last_device_change = Some(change.epoch);
+        let changes = self.changes + 1;
         let standing = self.standing(name)?;
         standing.role = running;
+        if matches!(change.edit, Edit::AddStateDisk(_)) {
+            standing.memory_since = changes;
+        }
         standing.set_wanted(wanted);
         (change.phase, change.previous) = (Phase::Committed, None);
         Ok(())

@@ -182,7 +182,7 @@ impl State {
         Ok(())
     }
 
-    fn check_lock(&self, what: &str, lock: &Lock) -> Result<(), Refusal> {
+    pub(super) fn check_lock(&self, what: &str, lock: &Lock) -> Result<(), Refusal> {
         let Some(name) = lock.role() else {
             return Ok(());
         };

@@ -47,6 +47,8 @@ impl State {
             *standing = Standing {
                 role: standing.wanted().into_owned(),
                 maintenance: standing.maintenance,
+                labels: std::mem::take(&mut standing.labels),
+                temporary: standing.temporary.take(),
                 stopped: std::mem::take(&mut standing.stopped),
                 ..Standing::default()
             };

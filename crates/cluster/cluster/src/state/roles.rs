@@ -23,6 +23,7 @@ impl State {
                 post_copy,
             } => self.move_role(name, *to, *post_copy)?,
             Command::Device { name, id, step } => self.change_device(at, name, id, step)?,
+            Command::Vm { name, change } => self.change_vm(name, change)?,
             Command::Absolve { name } => self.absolve(at, name)?,
             Command::Test {
                 name,

@@ -40,6 +40,7 @@ impl Guest<'_> {
             host.family(self.place).kill().await?;
             return Err(error);
         }
+        self.throttle(monitor).await?;
         if !is_paused(host, self.place) {
             monitor.go_on().await?;
         }

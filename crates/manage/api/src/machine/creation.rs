@@ -110,12 +110,24 @@ pub struct CloudInit {
     pub network_config: Option<String>,
 }
 
-/// A clone to create from a template or a stopped VM.
+/// A clone to create from a template or a VM.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewVmClone {
     /// Name of the clone.
     pub name: String,
+    /// Number of vCPUs. Default: as the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub processors: Option<u16>,
+    /// Memory in MiB. Default: as the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u32>,
+    /// Size of the first disk in bytes; at least that of the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_size: Option<u64>,
+    /// Leave the cables of all NICs unplugged.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disconnected: bool,
     /// Start the clone.
     #[serde(default)]
     pub start: bool,

@@ -15,6 +15,7 @@
 pub mod alerts;
 pub mod backups;
 pub mod cluster_pools;
+pub mod files;
 pub mod gateways;
 pub mod health;
 pub mod history;
@@ -90,6 +91,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     host_setup::ALL,
     snapshots::ALL,
     snapshot_exports::ALL,
+    files::ALL,
     vm_snapshots::ALL,
     vm_backups::ALL,
     vm_images::ALL,

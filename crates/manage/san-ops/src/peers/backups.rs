@@ -55,7 +55,7 @@ impl Access {
     }
 
     /// The disks of a VM can be in several pools of its cluster.
-    fn own_pool(&self, name: &str) -> Result<Pool> {
+    pub(super) fn own_pool(&self, name: &str) -> Result<Pool> {
         let owner = |pool: &Pool| {
             pool.cluster
                 .as_ref()
@@ -345,7 +345,7 @@ impl Backups for Access {
     }
 }
 
-fn check_granted(pool: &Pool, repository: &str) -> Result<()> {
+pub(super) fn check_granted(pool: &Pool, repository: &str) -> Result<()> {
     if pool.repositories.iter().any(|name| name == repository) {
         return Ok(());
     }

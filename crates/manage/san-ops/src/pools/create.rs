@@ -230,6 +230,7 @@ impl Job {
     /// Writes the complete image of a volume.
     async fn write(&self, storage: Arc<Storage>, volume: &NewVolume) -> Result<Backing> {
         let (mut backing, mut source) = (storage.backing(&volume.id, volume.size), None);
+        let (mut snapshot, mut lease) = (None, None);
         match &volume.source {
             Source::Blank => {}
             Source::Volume { id } => {
@@ -238,6 +239,14 @@ impl Job {
                 wait_until_ready(&self.ops, &device).await?;
                 source = Some(device.backing);
             }
+            Source::Snapshot { id, name } => {
+                let (device, name) = (device(&self.ops, &self.pool, id)?.name, name.clone());
+                let open =
+                    async move |san: iscsi_target::Service| san.open_snapshot(&device, &name).await;
+                let opened = crate::snapshots::call(&self.ops, open).await?;
+                check_fits(volume, opened.reader.size())?;
+                (snapshot, lease) = (Some(opened.reader), opened.lease);
+            }
             Source::Backup { repository, id } => {
                 Box::pin(self.restore(volume, &backing, repository, id)).await?
             }
@@ -245,14 +254,19 @@ impl Job {
         let (is_restored, size) = (matches!(volume.source, Source::Backup { .. }), volume.size);
         let (owner, running) = (enrolment(&self.pool)?, self.running.clone());
         let written = blocking(move || {
-            if !is_restored {
-                storage.create(&backing, source.as_ref(), &|done| {
-                    running.progress(done, size)
-                })?;
+            let progress = |done| running.progress(done, size);
+            if let Some(reader) = snapshot {
+                storage.create_from(&backing, &reader, &progress)?;
+            } else if !is_restored {
+                storage.create(&backing, source.as_ref(), &progress)?;
             }
             storage.complete(&mut backing, owner).map(|()| backing)
         });
-        written.await?.map_err(|error| {
+        let written = written.await;
+        if let Some(lease) = lease {
+            lease.end().await;
+        }
+        written?.map_err(|error| {
             errors::snapshot(&error)
                 .next("check `sanctum health` and `sanctum capacity` on the SAN")
         })

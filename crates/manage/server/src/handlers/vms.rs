@@ -9,7 +9,7 @@ use changes::By;
 use cluster::Command;
 use cluster::model::Kind;
 use cluster_ops::members::look;
-use vm_ops::requests::{backups, devices, disks, images, lifecycle};
+use vm_ops::requests::{backups, devices, disks, images, inventory, lifecycle};
 
 use super::cluster::{act, workflows};
 use crate::middleware::run_to_completion;
@@ -61,6 +61,9 @@ fn backups() -> Routes {
         .on(op::vm_backups(), backups::list_backups)
         .on(op::remove_vm_backup(), backups::remove_backup)
         .on(op::restore_vm(), backups::restore_vm)
+        .on(op::prove_vm_backup(), backups::prove)
+        .on(op::vm_proofs(), backups::proofs)
+        .on(op::vm_proof_screenshot(), backups::proof_screenshot)
 }
 
 fn devices() -> Routes {
@@ -69,6 +72,11 @@ fn devices() -> Routes {
         .on(op::add_vm_disk(), devices::add_disk)
         .on(op::remove_vm_disk(), devices::remove_disk)
         .on(op::resize_vm_disk(), devices::resize_disk)
+        .on(op::limit_vm_disk(), devices::limit_disk)
+        .on(op::revert_vm(), devices::revert)
+        .on(op::save_vm(), devices::save)
+        .on(op::rename_vm(), inventory::rename)
+        .on(op::label_vm(), inventory::label)
         .on(op::move_vm_disk(), devices::move_disk)
         .on(op::cancel_vm_disk_move(), devices::cancel_move)
         .on(op::add_vm_nic(), devices::add_nic)

@@ -1,7 +1,7 @@
 //! Backs up a VM. Its owner node freezes the guest while the SAN takes temporary snapshots.
 
 use api::task::Task;
-use api::vm_backups::NewVmBackup;
+use api::vm_backups::{NewVmBackup, VmBackup};
 use api::{Result, problem};
 use backup_jobs::sets;
 use cluster::State;
@@ -38,10 +38,9 @@ pub(crate) async fn plan(node: &Node, vm: &str, new: &NewVmBackup) -> Result<Bac
     let order = BackupOrder {
         repository: repository.name.clone(),
         vm: vm.to_owned(),
-        uuid: definition.machine.identity,
+        uuid: definition.machine.identity.clone(),
         schedule: None,
-        definition: serde_json::to_string(&definition.role)
-            .map_err(|error| tasks::internal(&error))?,
+        definition: definition.to_json(),
         disks,
         full: new.full,
         task: Some(tasks::new_uuid()?),
@@ -52,8 +51,12 @@ pub(crate) async fn plan(node: &Node, vm: &str, new: &NewVmBackup) -> Result<Bac
     })
 }
 
-/// Runs the backup, and describes the result.
-pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Result<String> {
+/// Runs the backup. Returns it, and a description.
+pub(crate) async fn run(
+    node: &Node,
+    backup: &Backup,
+    running: &Running,
+) -> Result<(VmBackup, String)> {
     let order @ BackupOrder { vm, repository, .. } = &backup.order;
     let start = node.now();
     // The SAN completes the backup even if this node fails.
@@ -105,7 +108,7 @@ pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Resu
         *own.read_bytes.get_or_insert(0) += report.read_bytes.unwrap_or_default();
         own.backups.extend(report.backups);
     });
-    Ok(lines.join("; "))
+    Ok((backup, lines.join("; ")))
 }
 
 async fn cut_on_owner(node: &Node, backup: &Backup) -> Result<Cut> {

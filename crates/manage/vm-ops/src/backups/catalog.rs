@@ -14,7 +14,7 @@ use super::limits::ID_DIGITS_MIN;
 use crate::goal::Goal;
 use crate::{Node, San, look};
 
-pub(super) fn host(repository: &PoolRepository) -> PoolHost {
+pub(crate) fn host(repository: &PoolRepository) -> PoolHost {
     PoolHost {
         pool: repository.pool.clone(),
         san: repository.san.clone(),
@@ -127,7 +127,7 @@ fn merge(
     }
 }
 
-pub(super) fn not_granted(pool: Option<&str>, name: Option<&str>) -> Problem {
+pub(crate) fn not_granted(pool: Option<&str>, name: Option<&str>) -> Problem {
     let to = pool.map_or_else(
         || "a pool of this cluster".to_owned(),
         |pool| format!("pool {pool}"),
@@ -141,14 +141,19 @@ pub(super) fn not_granted(pool: Option<&str>, name: Option<&str>) -> Problem {
 }
 
 /// A backup with the pools that reach it.
-pub(super) type Located = (VmBackup, Vec<PoolRepository>);
+pub(crate) type Located = (VmBackup, Vec<PoolRepository>);
 
 /// The backups, oldest first.
 pub(crate) async fn list(node: &Node, repositories: &[PoolRepository]) -> Result<Vec<Located>> {
     let mut all = BTreeMap::new();
+    let names = look(node, names_by_uuid);
     // Pools differ in the backups that they may read.
     for one in repositories {
-        for backup in San::at(node, host(one)).backups(one.name.clone()).await? {
+        for mut backup in San::at(node, host(one)).backups(one.name.clone()).await? {
+            backup.renamed_to = names
+                .get(&backup.uuid)
+                .filter(|name| **name != backup.vm && backup.cluster == node.cluster())
+                .cloned();
             let key = (backup.created, backup.id.clone(), backup.repository.clone());
             let (_, pools) = all
                 .entry(key)
@@ -161,16 +166,29 @@ pub(crate) async fn list(node: &Node, repositories: &[PoolRepository]) -> Result
     Ok(all.into_values().collect())
 }
 
-pub(super) fn has_id(backup: &VmBackup, id: &str) -> bool {
+/// The present name of each VM.
+pub(crate) fn names_by_uuid(state: &cluster::State) -> BTreeMap<String, String> {
+    let vms = state
+        .roles
+        .iter()
+        .filter_map(|(name, it)| Some((it.role.machine()?.identity.clone(), name.clone())));
+    vms.collect()
+}
+
+pub(crate) fn has_id(backup: &VmBackup, id: &str) -> bool {
     id.len() >= ID_DIGITS_MIN && backup.id.starts_with(&id.to_ascii_lowercase())
 }
 
 /// The backup with this ID, or the newest backup of the VM with this name.
-pub(super) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBackup, T)> {
+pub(crate) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBackup, T)> {
     let by_id = all.iter().any(|(backup, _)| has_id(backup, wanted));
+    // An earlier name counts only if no VM with backups has that name now.
+    let is_current = all.iter().any(|(backup, _)| backup.name() == wanted);
     all.retain(|(backup, _)| {
         if by_id {
             has_id(backup, wanted)
+        } else if is_current {
+            backup.name() == wanted
         } else {
             backup.vm == wanted
         }

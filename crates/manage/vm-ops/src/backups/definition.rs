@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::Result;
 use api::cluster::RoleText;
 use cluster::State;
+use cluster::inventory::Labels;
 use cluster::machine::{Bus, Machine};
 use cluster::model::{Kind, Resource};
 use host_ops::cluster_view;
@@ -13,10 +14,12 @@ use crate::database::volume_of;
 use crate::role_definition::unknown_vm;
 
 #[derive(Clone, Debug)]
-pub(super) struct Definition {
-    pub(super) role: RoleText,
+pub(crate) struct Definition {
+    pub(crate) role: RoleText,
     /// [`Self::resources`] includes the changes to this copy.
-    pub(super) machine: Machine,
+    pub(crate) machine: Machine,
+    /// Only backups have them.
+    pub(crate) labels: Labels,
 }
 
 impl Definition {
@@ -26,25 +29,52 @@ impl Definition {
             Kind::Machine { machine } => Some(Machine::clone(machine)),
             _ => None,
         })?;
-        Some(Self { role, machine })
+        Some(Self {
+            role,
+            machine,
+            labels: Labels::default(),
+        })
     }
 
     /// The definition in effect, without changes that wait for a restart and without the parameters of agents.
-    pub(super) fn of(state: &State, vm: &str) -> Result<Self> {
+    pub(crate) fn of(state: &State, vm: &str) -> Result<Self> {
         let found = state.roles.get(vm).and_then(|standing| {
             let mut role = cluster_view::text(state, &standing.role);
             cluster_view::without_parameters(&mut role);
-            Self::new(role)
+            Self::new(role).map(|it| Self {
+                labels: standing.labels.clone(),
+                ..it
+            })
         });
         found.ok_or_else(|| unknown_vm(vm))
     }
 
-    pub(super) fn parse(json: &str) -> Option<Self> {
-        Self::new(serde_json::from_str(json).ok()?)
+    pub(crate) fn parse(json: &str) -> Option<Self> {
+        let mut role: serde_json::Value = serde_json::from_str(json).ok()?;
+        let labels = role
+            .as_object_mut()?
+            .remove("labels")
+            .map(serde_json::from_value)
+            .transpose()
+            .ok()?;
+        let definition = Self::new(serde_json::from_str(&role.to_string()).ok()?)?;
+        Some(Self {
+            labels: labels.unwrap_or_default(),
+            ..definition
+        })
+    }
+
+    /// The text for a backup. With its tags, a restored VM returns to its schedules.
+    pub(crate) fn to_json(&self) -> String {
+        let mut role = serde_json::json!(self.role);
+        if !self.labels.is_empty() {
+            role["labels"] = serde_json::json!(self.labels);
+        }
+        role.to_string()
     }
 
     /// The resource name and cluster disk of each disk of the VM.
-    pub(super) fn disks(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn disks(&self) -> impl Iterator<Item = (&str, &str)> {
         self.machine
             .disks()
             .filter_map(|on| match &self.role.resources.get(on)?.kind {
@@ -53,7 +83,7 @@ impl Definition {
             })
     }
 
-    pub(super) fn is_cdrom(&self, on: &str) -> bool {
+    pub(crate) fn is_cdrom(&self, on: &str) -> bool {
         self.machine
             .drives
             .iter()
@@ -61,13 +91,13 @@ impl Definition {
     }
 
     /// Whether a disk is neither a CD-ROM nor the state disk.
-    pub(super) fn has_data(&self, on: &str) -> bool {
+    pub(crate) fn has_data(&self, on: &str) -> bool {
         !self.is_cdrom(on) && self.machine.memory_on.as_deref() != Some(on)
     }
 
     /// Empties the CD-ROM drives, and removes the state disk, for which `keep(resource, disk)` is false.
     /// Returns a note about each.
-    pub(super) fn retain_optional(&mut self, keep: impl Fn(&str, &str) -> bool) -> Vec<String> {
+    pub(crate) fn retain_optional(&mut self, keep: impl Fn(&str, &str) -> bool) -> Vec<String> {
         let (mut machine, mut notes) = (self.machine.clone(), Vec::new());
         for (on, disk) in self
             .disks()
@@ -91,8 +121,24 @@ impl Definition {
         notes
     }
 
+    /// Takes the state disk that the VM has got since, so that the next save does not create another.
+    pub(crate) fn adopt_state_disk(&mut self, current: &Self) {
+        let found = current
+            .disks()
+            .find(|(on, _)| current.machine.memory_on.as_deref() == Some(on));
+        if let Some((on, disk)) = found.filter(|_| {
+            self.machine.memory_on.is_none() && self.machine.memory <= current.machine.memory
+        }) && self.disks().all(|(own, other)| own != on && other != disk)
+        {
+            self.role
+                .resources
+                .insert(on.to_owned(), current.role.resources[on].clone());
+            self.machine.memory_on = Some(on.to_owned());
+        }
+    }
+
     /// Tells the guest that it has gone back in time.
-    pub(super) fn renew_generation(&mut self) -> Result<()> {
+    pub(crate) fn renew_generation(&mut self) -> Result<()> {
         if let Some(id) = &mut self.machine.generation_id {
             *id = tasks::new_uuid()?;
         }
@@ -100,7 +146,7 @@ impl Definition {
     }
 
     /// The resources of the VM and its disks.
-    pub(super) fn resources(&self) -> BTreeMap<String, Resource> {
+    pub(crate) fn resources(&self) -> BTreeMap<String, Resource> {
         let mut resources = self.role.resources.clone();
         resources.retain(|name, resource| match &mut resource.kind {
             Kind::Machine { machine } => {
@@ -114,7 +160,7 @@ impl Definition {
 }
 
 /// Removes dependencies on resources that do not exist.
-pub(super) fn drop_missing_needs(resources: &mut BTreeMap<String, Resource>) {
+pub(crate) fn drop_missing_needs(resources: &mut BTreeMap<String, Resource>) {
     let names = Vec::from_iter(resources.keys().cloned());
     for resource in resources.values_mut() {
         resource.needs.retain_mut(|any| {
@@ -124,6 +170,6 @@ pub(super) fn drop_missing_needs(resources: &mut BTreeMap<String, Resource>) {
     }
 }
 
-pub(super) fn is_iso(state: &State, disk: &str) -> bool {
+pub(crate) fn is_iso(state: &State, disk: &str) -> bool {
     volume_of(state, disk).is_ok_and(|volume| volume.iso)
 }

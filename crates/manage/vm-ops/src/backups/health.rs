@@ -1,4 +1,4 @@
-//! Health checks of pools, VM schedules and rollbacks.
+//! Health checks of pools, MAC addresses, backup proofs, VM schedules and rollbacks.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,13 @@ pub fn checks(ops: &VmOps) -> Vec<HealthCheck> {
     let Ok(node) = ops.node() else {
         return Vec::new();
     };
-    let mut checks = [ops.monitor.checks(), look(&node, rollbacks)].concat();
+    let mut checks = [
+        ops.monitor.checks(),
+        look(&node, rollbacks),
+        look(&node, duplicate_macs),
+        super::proof::results::checks(&node),
+    ]
+    .concat();
     let views = schedules::views(&node).unwrap_or_else(|problem| {
         let message = "no VM schedule can run".to_owned();
         let check = HealthCheck::new(Warning, "vm-schedule-failed", "schedules", message);
@@ -60,6 +66,32 @@ fn overdue(view: &VmScheduleView) -> Option<HealthCheck> {
         HealthCheck::new(Warning, "vm-schedule-overdue", name, message)
             .cause("its runs failed, were canceled or have not ended")
     })
+}
+
+fn duplicate_macs(state: &State) -> Vec<HealthCheck> {
+    let (mut owners, mut checks) = (BTreeMap::new(), Vec::new());
+    for (vm, standing) in state.roles.iter().filter(|(_, it)| it.at.is_some()) {
+        let cards = standing
+            .role
+            .machine()
+            .into_iter()
+            .flat_map(|it| &it.cards)
+            .filter(|it| !it.disconnected);
+        let twins = cards.filter_map(|it| {
+            Some((
+                it.address,
+                owners.insert((it.address, &it.bridge, it.vlan), vm)?,
+            ))
+        });
+        checks.extend(twins.min().map(|(address, other)| {
+            let message =
+                format!("VMs {other} and {vm} run with the MAC address {address} on one network");
+            HealthCheck::new(Warning, "vm-duplicate-mac", vm, message)
+                .cause("one was probably created from the other's definition")
+                .remedy("change the address with `sanctum vm edit`, and restart the VM")
+        }));
+    }
+    checks
 }
 
 fn rollbacks(state: &State) -> Vec<HealthCheck> {

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use peer_api::backups::BackupOrder;
 
 use super::limits::LATEST_MAX;
-use super::schedules::{read, update};
+use super::schedules::{read, rewriting, update};
 use crate::{Node, look};
 
 /// Cluster backups omit it, because it would be out of date after a restore.
@@ -49,6 +49,17 @@ pub(crate) async fn forget(node: &Node, vm: &str) -> Result<()> {
         Ok(())
     };
     update(node, RECORD, &edit).await
+}
+
+/// The command that moves a VM's entry to its new name.
+pub(crate) fn renaming(node: &Node, old: &str, new: &str) -> Result<cluster::Command> {
+    rewriting(node, RECORD, &|all: &mut Latest| {
+        all.retain(|it| it.0 != new);
+        all.iter_mut()
+            .filter(|it| it.0 == old)
+            .for_each(|it| new.clone_into(&mut it.0));
+        Ok(())
+    })
 }
 
 /// The repository and time of a VM's last backup.

@@ -30,3 +30,14 @@ pub(super) const RECORD_ATTEMPTS: usize = 8;
 pub(super) const LATEST_MAX: usize = 1024;
 /// A backup from this soon after the recorded time counts as the recorded one.
 pub(super) const LATEST_SLACK: jiff::SignedDuration = jiff::SignedDuration::from_secs(10);
+
+/// Default for the seconds that a backup proof waits for the guest agent.
+pub(super) const BOOT_SECONDS: u32 = 600;
+/// The values that can be set instead.
+pub(super) const BOOT_TIMEOUTS: std::ops::RangeInclusive<u32> = 10..=4 * 3600;
+/// Time for the VM of a backup proof to get a node and start, and later to stop.
+pub(super) const PROOF_START_TIME: Duration = Duration::from_secs(180);
+/// Characters of a failed proof's message that the cluster database keeps.
+pub(super) const PROOF_PROBLEM_CHARS_MAX: usize = 160;
+/// A schedule starts no further proof once another backup schedule has been due for this long.
+pub(super) const PROOF_DELAY_MAX: Duration = Duration::from_secs(3600);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::cluster::RoleText;
-use api::vm_backups::{RestoreVm, VmBackup};
+use api::vm_backups::{PoolRepository, RestoreVm, VmBackup};
 use api::{Code, Problem, Result, problem};
 use cluster::State;
 use cluster::machine::Machine;
@@ -16,14 +16,31 @@ use tasks::Running;
 use super::definition::{Definition, drop_missing_needs, is_iso};
 use super::limits::LATEST_SLACK;
 use super::{catalog, latest};
-use crate::create::Draft;
+use crate::create::{Draft, copy_warning};
 use crate::{Node, Operation, San, database, look};
 
-/// Returns a description of the result.
-pub(crate) async fn run(node: &Node, request: RestoreVm, running: &Running) -> Result<String> {
-    running.step("reading the backup");
-    let (backup, san, warnings) = locate(node, &request).await?;
-    running.warn(warnings.clone());
+/// A backup that a request names.
+pub(crate) struct Found {
+    pub(crate) backup: VmBackup,
+    /// The pools that can read it; at least one.
+    places: Vec<PoolRepository>,
+    /// Why it may not be the newest.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Found {
+    pub(crate) fn san(&self, node: &Node) -> San {
+        San::at(node, catalog::host(&self.places[0]))
+    }
+}
+
+/// The definition in a backup, with a new generation ID. Fails if the backup lacks one of its disks.
+#[boxed::future]
+pub(super) async fn definition(
+    san: &San,
+    backup: &VmBackup,
+    running: &Running,
+) -> Result<Definition> {
     let task = san.describe(backup.repository.clone(), backup.id.clone());
     let report = san.wait(task.await, running).await?.report;
     let mut stored = report
@@ -32,11 +49,45 @@ pub(crate) async fn run(node: &Node, request: RestoreVm, running: &Running) -> R
             problem!(Refused, "the VM definition in the backup cannot be read")
                 .next("upgrade to the release that made the backup")
         })?;
+    if let Some((_, disk)) = stored
+        .disks()
+        .find(|(on, _)| stored.has_data(on) && !backup.disks.contains_key(*on))
+    {
+        return Err(
+            problem!(Refused, "the backup lacks disk {disk}").next("restore another backup")
+        );
+    }
+    stored.renew_generation().map(|()| stored)
+}
+
+/// Returns a description of the result.
+pub(crate) async fn run(node: &Node, request: RestoreVm, running: &Running) -> Result<String> {
+    running.step("reading the backup");
+    let found = locate(node, &request).await?;
+    let san = found.san(node);
+    let Found {
+        backup,
+        places,
+        warnings,
+    } = found;
+    if places.len() > 1 {
+        let pools = Vec::from_iter(places.into_iter().map(|place| place.pool)).join(", ");
+        let what = format!(
+            "several pools have repository {}: {pools}",
+            backup.repository
+        );
+        return Err(Problem::new(Code::InvalidRequest, what)
+            .next("choose the pool for the disks with --pool"));
+    }
+    running.warn(warnings.clone());
+    let mut stored = definition(&san, &backup, running).await?;
     if stored.machine.template && request.start {
         let what = format!("{} is a template, which cannot be started", backup.vm);
         return Err(Problem::new(Code::InvalidRequest, what).next("omit --start"));
     }
-    stored.renew_generation()?;
+    for card in &mut stored.machine.cards {
+        card.disconnected |= request.disconnected;
+    }
     let disks = sources(&backup, &stored.machine);
     look(node, |state| {
         map_bridges(state, &mut stored.machine, &request.bridges)
@@ -46,22 +97,21 @@ pub(crate) async fn run(node: &Node, request: RestoreVm, running: &Running) -> R
     let mut notes = look(node, |state| {
         stored.retain_optional(|on, disk| disks.contains_key(on) || is_iso(state, disk))
     });
-    if let Some((_, disk)) = stored
-        .disks()
-        .find(|(on, _)| stored.has_data(on) && !disks.contains_key(*on))
-    {
-        return Err(
-            problem!(Refused, "the backup lacks disk {disk}").next("restore another backup")
-        );
-    }
     let role = look(node, |state| adapt(state, &stored, &mut notes));
+    let stem = Some(&request.backup)
+        .filter(|it| backup.is_of(it))
+        .unwrap_or(&backup.vm);
     let name = request
         .name
-        .unwrap_or_else(|| look(node, |state| free_name(state, &backup.vm)));
+        .unwrap_or_else(|| look(node, |state| free_name(state, stem)));
     let mut draft = Draft::of_role(node, &name, Some(&san.pool), role, disks, request.start)?;
+    draft.labels = stored.labels;
     if is_copy {
         draft.renew_identity()?;
+        notes.extend(copy_warning(&stored.machine));
+        notes.extend(draft.drop_tags());
     }
+
     let mut operation = Operation::begin(node, &format!("restore VM {name}"), Lock::None).await?;
     operation.san = Some(san);
     Box::pin(draft.create_in(operation, node, running))
@@ -92,8 +142,8 @@ fn free_name(state: &State, vm: &str) -> String {
         .unwrap_or_default()
 }
 
-/// The backup, the host that has it, and warnings if it may not be the newest.
-async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<String>)> {
+#[boxed::future]
+pub(crate) async fn locate(node: &Node, request: &RestoreVm) -> Result<Found> {
     let pool = request.pool.as_deref();
     if pool.is_some() {
         database::choose(node, pool)?;
@@ -125,18 +175,15 @@ async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<
         (Err(_), None) => {}
     }
     let (backup, places) = found.map_err(|it| doubts.iter().fold(it, Problem::detail))?;
-    if let [only] = &places[..] {
-        let warn = |it| format!("a newer backup may exist; {it}");
-        let warnings = doubts.iter().map(warn).collect();
-        return Ok((backup, San::at(node, catalog::host(only)), warnings));
-    }
-    let pools = Vec::from_iter(places.into_iter().map(|place| place.pool)).join(", ");
-    Err(problem!(
-        InvalidRequest,
-        "several pools have repository {}: {pools}",
-        backup.repository
-    )
-    .next("choose the pool for the disks with --pool"))
+    let warnings = doubts
+        .iter()
+        .map(|it| format!("a newer backup may exist; {it}"))
+        .collect();
+    Ok(Found {
+        backup,
+        places,
+        warnings,
+    })
 }
 
 /// Refuses if `pool`, which reads the backups `own`, lacks the requested one. Returns what could not be searched.
@@ -155,7 +202,8 @@ async fn check_other_pools(
             skipped.push(format!("the other pools ({})", problem.what));
             Vec::new()
         });
-    let is_wanted = |it: &VmBackup| it.vm == request.backup || catalog::has_id(it, &request.backup);
+    let is_wanted =
+        |it: &VmBackup| it.is_of(&request.backup) || catalog::has_id(it, &request.backup);
     let newest = own
         .iter()
         .rfind(|it| is_wanted(&it.0))
@@ -172,7 +220,7 @@ async fn check_other_pools(
 }
 
 /// The size and content of each new disk, by resource name.
-fn sources(backup: &VmBackup, machine: &Machine) -> BTreeMap<String, (u64, Source)> {
+pub(super) fn sources(backup: &VmBackup, machine: &Machine) -> BTreeMap<String, (u64, Source)> {
     let mut disks = BTreeMap::new();
     for (on, disk) in &backup.disks {
         let source = Source::Backup {
@@ -182,9 +230,7 @@ fn sources(backup: &VmBackup, machine: &Machine) -> BTreeMap<String, (u64, Sourc
         disks.insert(on.clone(), (disk.size, source));
     }
     if let Some(on) = &machine.memory_on {
-        // The memory plus 10 %, and 64 MiB for video memory and firmware.
-        let mebibytes = u64::from(machine.memory) * 11 / 10 + 64;
-        disks.insert(on.clone(), (mebibytes << 20, Source::Blank));
+        disks.insert(on.clone(), (machine.state_disk_bytes(), Source::Blank));
     }
     disks
 }
@@ -236,7 +282,7 @@ fn is_identity_used(state: &State, machine: &Machine) -> bool {
 
 /// The role without references to nodes and roles that this cluster lacks. Resources other than the VM and its disks
 /// are left out: a backup from elsewhere must not run programs on the nodes.
-fn adapt(state: &State, stored: &Definition, notes: &mut Vec<String>) -> RoleText {
+pub(super) fn adapt(state: &State, stored: &Definition, notes: &mut Vec<String>) -> RoleText {
     let mut role = RoleText {
         resources: stored.resources(),
         ..stored.role.clone()

@@ -88,6 +88,7 @@ fn redefine(state: &State, vm: &str, mut stored: Definition) -> Result<(Role, Ve
             .map(str::to_owned)
     };
     let is_attached = |disk: &str| current.disks().any(|(_, own)| own == disk);
+    stored.adopt_state_disk(&current);
     // A former state disk may hold other data by now.
     let state_disk = stored.machine.memory_on.clone();
     let mut role = state.roles[vm].role.clone();

@@ -4,25 +4,42 @@ use std::collections::BTreeMap;
 
 use ::schedules::expiry::{self, Candidate, Content};
 use api::schedule::{Expiring, Retention};
-use api::vm_backups::{NewVmBackup, PoolSnapshot, VmSchedule};
+use api::vm_backups::{NewVmBackup, PoolSnapshot, VmBackup, VmSchedule};
 use api::{Code, Problem, Result, problem};
 use cluster::State;
+use cluster::inventory::selected_tag;
 use events::Draft;
-use peer_api::backups::{Backup, Backups};
+use peer_api::backups::{Backups, PoolHost};
 use peer_api::snapshots::GroupSnapshot;
 use tasks::Running;
 use tokio::time::timeout;
 
 use super::definition::Definition;
-use super::{backup, catalog, limits, schedules, snapshots};
+use super::{backup, catalog, limits, proof, schedules, snapshots};
 use crate::database::volume_of;
 use crate::snapshot::VmSnapshot;
 use crate::{Node, San, look};
 
 /// The VMs of a schedule, and those with data that a schedule for all VMs must skip because none of it is in a pool.
 pub(super) fn vms(state: &State, schedule: &VmSchedule) -> (Vec<String>, Vec<String>) {
-    let (mut covered, mut skipped) = (schedule.vms.clone(), Vec::new());
-    for name in state.roles.keys().filter(|_| schedule.vms.is_empty()) {
+    let (mut covered, mut skipped) = (Vec::new(), Vec::new());
+    for word in &schedule.vms {
+        let tag = selected_tag(word);
+        let tagged = state
+            .roles
+            .iter()
+            .filter(|(_, it)| tag.as_ref().is_some_and(|tag| it.labels.tags.contains(tag)));
+        let mut names = Vec::from_iter(tagged.map(|(name, _)| name.clone()));
+        // A tag without VMs fails the run, as a deleted VM does.
+        names.extend(names.is_empty().then(|| word.clone()));
+        names.retain(|name| !covered.contains(name));
+        covered.extend(names);
+    }
+    for (name, _) in state
+        .roles
+        .iter()
+        .filter(|(_, it)| schedule.vms.is_empty() && it.temporary.is_none())
+    {
         let Ok(vm) = Definition::of(state, name) else {
             continue;
         };
@@ -55,7 +72,7 @@ pub(super) async fn run(
     retry: &mut schedules::Retry,
     running: &Running,
 ) -> Result<()> {
-    let (mut failures, mut by_san) = (Vec::new(), BTreeMap::new());
+    let (mut failures, mut made) = (Vec::new(), Vec::new());
     let mut retries = 0..limits::BUSY_RETRIES;
     for vm in vms {
         let result = loop {
@@ -84,18 +101,83 @@ pub(super) async fn run(
                 .and(expire(node, schedule, vm, Some(&name)).await)
                 .err(),
             Ok(Made::Backup(backup)) => {
-                let (_, uuids) = by_san
-                    .entry(backup.remote.san.clone())
-                    .or_insert((backup.remote, Vec::new()));
-                uuids.push(backup.order.uuid);
+                made.push(*backup);
                 None
             }
             Err(problem) => {
-                retry.vms.push(vm.clone());
+                retry
+                    .vms
+                    .extend(selected_tag(vm).is_none().then(|| vm.clone()));
                 Some(problem)
             }
         };
         failures.extend(problem.map(|problem| format!("{vm}: {}", problem.what)));
+    }
+    failures.extend(prove_and_expire(node, schedule, made, running).await?);
+    retry.is_partial |= failures.len() > retry.vms.len();
+    match failures.is_empty() {
+        true => Ok(()),
+        false => Err(
+            Problem::new(Code::Refused, failures.join("; ")).next(format!(
+                "fix the cause, then run `sanctum vm schedule run {}`",
+                schedule.name
+            )),
+        ),
+    }
+}
+
+/// Whether a backup schedule has waited too long for the run that began at `start`.
+fn delays_backups(node: &Node, own: &VmSchedule, start: jiff::Timestamp) -> bool {
+    let all = schedules::views(node).unwrap_or_default().into_iter();
+    let others = all.filter(|it| it.schedule.repository.is_some() && it.running_on.is_none());
+    let deadlines = others.filter_map(|it| Some(it.next_run? + limits::PROOF_DELAY_MAX));
+    deadlines
+        .chain(schedules::timing(own).next_run(start))
+        .any(|deadline| deadline <= node.now())
+}
+
+/// Proofs come after all backups. With proofs, a VM's backups expire only when its newest has just passed, so one that
+/// boots always remains. Returns the failures.
+#[boxed::future]
+async fn prove_and_expire(
+    node: &Node,
+    schedule: &VmSchedule,
+    made: Vec<(PoolHost, VmBackup)>,
+    running: &Running,
+) -> Result<Vec<String>> {
+    let (mut failures, mut by_san) = (Vec::new(), BTreeMap::new());
+    let (start, made) = (node.now(), proof::due(node, schedule, made));
+    let count = made.len();
+    for (index, (remote, backup)) in made.into_iter().enumerate() {
+        if schedule.prove.is_some() {
+            if index > 0 && delays_backups(node, schedule, start) {
+                failures.push(format!(
+                    "the proofs of {} VMs are put off to the next run, because backups are due",
+                    count - index
+                ));
+                break;
+            }
+            match proof::run(
+                node,
+                San::at(node, remote.clone()),
+                &backup,
+                schedule.boot_timeout,
+                running,
+            )
+            .await
+            {
+                Ok(_) => {}
+                Err(problem) if running.is_cancelled() => return Err(problem),
+                Err(problem) => {
+                    failures.push(format!("{}; its old backups are kept", problem.what));
+                    continue;
+                }
+            }
+        }
+        let (_, uuids) = by_san
+            .entry(remote.san.clone())
+            .or_insert((remote, Vec::new()));
+        uuids.push(backup.uuid);
     }
     for (remote, uuids) in by_san.into_values() {
         if let Some(repository) = schedule.repository.clone()
@@ -110,21 +192,12 @@ pub(super) async fn run(
             );
         }
     }
-    retry.is_partial |= failures.len() > retry.vms.len();
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(
-            Problem::new(Code::Refused, failures.join("; ")).next(format!(
-                "fix the cause, then run `sanctum vm schedule run {}`",
-                schedule.name
-            )),
-        ),
-    }
+    Ok(failures)
 }
 
 enum Made {
     Snapshot(String),
-    Backup(Box<Backup>),
+    Backup(Box<(PoolHost, VmBackup)>),
 }
 
 async fn attempt(
@@ -134,6 +207,9 @@ async fn attempt(
     vm: &str,
     running: &Running,
 ) -> Result<Made> {
+    if let Some(tag) = selected_tag(vm) {
+        return Err(schedules::no_vm_has(&tag));
+    }
     if schedule.repository.is_some() {
         return Ok(Made::Backup(Box::new(
             back_up(node, schedule, vm, running).await?,
@@ -177,15 +253,15 @@ async fn back_up(
     schedule: &VmSchedule,
     vm: &str,
     running: &Running,
-) -> Result<Backup> {
+) -> Result<(PoolHost, VmBackup)> {
     let new = NewVmBackup {
         repository: schedule.repository.clone(),
         full: false,
     };
     let mut backup = backup::plan(node, vm, &new).await?;
     backup.order.schedule = Some(schedule.name.clone());
-    backup::run(node, &backup, running).await?;
-    Ok(backup)
+    let (made, _) = backup::run(node, &backup, running).await?;
+    Ok((backup.remote, made))
 }
 
 /// Returns the name of the new snapshot.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use ::schedules::{Timing, retry_time};
 use api::vm_backups::{VmSchedule, VmScheduleView};
 use api::{Code, Problem, Result, problem};
+use cluster::Command;
+use cluster::inventory::selected_tag;
 use cluster::model::{Life, NodeId};
 use jiff::Timestamp;
 use node::records::RecordError;
@@ -13,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
 use super::{catalog, limits};
-use crate::{Node, look};
+use crate::{Node, database, look};
 
 const SCHEDULES: &str = "vm-schedules";
 pub(super) const RUNS: &str = "vm-schedules-state";
@@ -106,6 +108,55 @@ pub(super) async fn update<T: Default + DeserializeOwned + Serialize + Send + Sy
     Err(problem(&RecordError::Conflict(record.to_owned())))
 }
 
+/// The command that changes a record, unless another change comes first.
+pub(super) fn rewriting<T: Default + DeserializeOwned + Serialize>(
+    node: &Node,
+    record: &str,
+    edit: &dyn Fn(&mut T) -> Result<()>,
+) -> Result<Command> {
+    let (revision, mut content) = read(node, record)?;
+    edit(&mut content)?;
+    node.record_command(record, revision, &serde_json::json!(content))
+        .map_err(|error| problem(&error))
+}
+
+/// The commands that give a VM its new name in the schedules and their retries.
+pub(crate) fn renaming(node: &Node, old: &str, new: &str) -> Result<[Command; 2]> {
+    let rename = |vms: &mut Vec<String>| {
+        if vms.iter().any(|vm| vm == old) {
+            vms.retain(|vm| vm != old && vm != new);
+            vms.push(new.to_owned());
+        }
+    };
+    let schedules = rewriting(node, SCHEDULES, &|all: &mut Schedules| {
+        all.values_mut().for_each(|it| rename(&mut it.schedule.vms));
+        Ok(())
+    });
+    let runs = rewriting(node, RUNS, &|runs: &mut Runs| {
+        for (name, run) in runs {
+            // A run has its own list of names.
+            if run.running_on(node).is_some()
+                && view(node, name).is_ok_and(|it| {
+                    look(node, |state| super::scheduled_run::vms(state, &it.schedule))
+                        .0
+                        .iter()
+                        .any(|vm| vm == old)
+                })
+            {
+                return Err(
+                    problem!(InUse, "cannot rename VM {old}: schedule {name} is running")
+                        .next("wait for the run to end"),
+                );
+            }
+            run.retry
+                .iter_mut()
+                .for_each(|retry| rename(&mut retry.vms));
+        }
+        Ok(())
+    });
+    Ok([schedules?, runs?])
+}
+
 /// All schedules, from this node's replica.
 pub(crate) fn views(node: &Node) -> Result<Vec<VmScheduleView>> {
     let (_, schedules) = read::<Schedules>(node, SCHEDULES)?;
@@ -133,6 +184,10 @@ pub(crate) fn view(node: &Node, name: &str) -> Result<VmScheduleView> {
         .into_iter()
         .find(|view| view.schedule.name == name)
         .ok_or_else(|| unknown(name))
+}
+
+pub(super) fn no_vm_has(tag: &str) -> Problem {
+    problem!(NotFound, "no VM has the tag {tag}").next("add it to a VM with `sanctum vm tag`")
 }
 
 fn unknown(name: &str) -> Problem {
@@ -163,12 +218,26 @@ async fn check(node: &Node, new: &VmSchedule, old: Option<&VmSchedule>) -> Resul
             return Err(Problem::new(Code::Refused, what).next("upgrade all nodes first"));
         }
     }
+    if new.prove.is_some() || new.boot_timeout.is_some() {
+        database::require_sites_level(node, "a backup proof")?;
+        super::proof::boot_time(new.boot_timeout)?;
+        if new.repository.is_none() {
+            return Err(
+                problem!(InvalidRequest, "only a backup schedule can prove backups")
+                    .next("add --repository"),
+            );
+        }
+    }
     for (index, vm) in new.vms.iter().enumerate() {
         if new.vms[..index].contains(vm) {
             return Err(problem!(InvalidRequest, "VM {vm} is listed twice"));
         }
         if old.is_none_or(|old| !old.vms.contains(vm)) {
-            look(node, |state| Definition::of(state, vm))?;
+            look(node, |state| match selected_tag(vm) {
+                Some(tag) if state.roles.values().any(|it| it.labels.tags.contains(&tag)) => Ok(()),
+                Some(tag) => Err(no_vm_has(&tag)),
+                None => Definition::of(state, vm).map(drop),
+            })?;
         }
     }
     if new.repository.is_some() && old.is_none_or(|old| old.repository != new.repository) {

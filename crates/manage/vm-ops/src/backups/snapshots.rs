@@ -18,21 +18,21 @@ use crate::goal::Subject;
 use crate::{Node, San, look};
 
 /// Start of the name of the snapshot that a rollback takes first.
-pub(super) const SAFETY_PREFIX: &str = "before-rollback-";
+pub(crate) const SAFETY_PREFIX: &str = "before-rollback-";
 
 /// One disk's part of a snapshot.
 #[derive(Debug)]
-pub(super) struct Part {
-    pub(super) disk: String,
-    pub(super) volume: Volume,
+pub(crate) struct Part {
+    pub(crate) disk: String,
+    pub(crate) volume: Volume,
     info: SnapshotInfo,
 }
 
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     pub(crate) view: PoolSnapshot,
-    pub(super) parts: Vec<Part>,
-    pub(super) definition: Option<Definition>,
+    pub(crate) parts: Vec<Part>,
+    pub(crate) definition: Option<Definition>,
 }
 
 impl Snapshot {
@@ -94,7 +94,7 @@ impl Snapshot {
     }
 
     /// Keeps all parts from being deleted before `until`.
-    pub(super) async fn lock(&self, node: &Node, until: Timestamp) -> Result<()> {
+    pub(crate) async fn lock(&self, node: &Node, until: Timestamp) -> Result<()> {
         for Part { volume, info, .. } in &self.parts {
             San::of(node, &volume.pool)
                 .lock_snapshot(volume.id.clone(), info.name.clone(), until)
@@ -104,7 +104,7 @@ impl Snapshot {
     }
 
     /// Refuses before any part is deleted if one of them must stay.
-    pub(super) fn check_deletable(&self, state: &State, now: Timestamp) -> Result<()> {
+    pub(crate) fn check_deletable(&self, state: &State, now: Timestamp) -> Result<()> {
         for Part { disk, info, .. } in &self.parts {
             let why = match info.locked_until {
                 Some(until) if until > now => {
@@ -118,7 +118,9 @@ impl Snapshot {
                 {
                     "has the data from before an unfinished rollback".to_owned()
                 }
-                _ if info.in_use => "is in use by a task or an export on the SAN".to_owned(),
+                _ if info.in_use => {
+                    "is in use by a task, an export or a file restore on the SAN".to_owned()
+                }
                 _ => continue,
             };
             return Err(
@@ -239,7 +241,7 @@ pub(crate) fn find(all: Vec<Snapshot>, name: &str) -> Result<Snapshot> {
 }
 
 /// The volume of a disk that can be snapshotted and rolled back by itself.
-pub(super) fn single_volume(state: &State, disk: &str) -> Result<Volume> {
+pub(crate) fn single_volume(state: &State, disk: &str) -> Result<Volume> {
     let volume = volume_of(state, disk)?;
     if volume.iso {
         let what = format!("disk {disk} is an ISO image, which never changes");

@@ -5,28 +5,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::cluster::RoleText;
 use api::machine::{CloudInit, NewVm, Os};
 use api::{Code, Problem, Result, problem};
+use cluster::inventory::{Labels, VmCommand};
 use cluster::limits::{DRIVES_MAX, EFI_DISK_BYTES, TPM_DISK_BYTES};
 use cluster::machine::{Bus, Drive, Firmware, Mac, Machine, NicModel};
 use cluster::model::{Disk, Kind, Life, Resource, Role, Wish};
 use cluster::pool::Lock;
 use cluster::{Command, State};
 use node::pool::Source;
+use peer_api::volumes::Volumes;
 use tasks::{Running, new_uuid};
 
 use super::cloud_init;
 use crate::limits::{REPORT_WAIT, SEED_BYTES};
 use crate::operation::{NewDisk, Operation};
 use crate::role_definition::{role, role_of, unknown_vm};
-use crate::{Node, database, look};
+use crate::{Node, San, database, look};
 
 /// The resource name of a VM's cloud-init disk.
-pub(super) const SEED: &str = "cloud-init";
+pub(crate) const SEED: &str = "cloud-init";
 
 /// The resource name of a new EFI disk.
 pub(crate) const EFI: &str = "efi";
 
 /// A VM to create.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Draft {
     name: String,
     /// The pool of disks that are not clones.
@@ -36,6 +38,7 @@ pub(crate) struct Draft {
     disks: Vec<(String, u64, Source)>,
     cloud_init: Option<CloudInit>,
     start: bool,
+    pub(crate) labels: Labels,
 }
 
 /// A VM whose disks exist, but which is not in the cluster database yet.
@@ -48,6 +51,8 @@ pub(crate) struct Created {
     name: String,
     role: Role,
     start: bool,
+    /// Further changes in the commit that adds the VM.
+    pub(crate) changes: Vec<VmCommand>,
 }
 
 /// Waits a limited time for nodes that have just joined to report their QEMU.
@@ -71,13 +76,20 @@ pub async fn await_reports(node: &Node) {
     let _ = tokio::time::timeout(REPORT_WAIT, reported).await;
 }
 
-pub(super) fn machine_of(role: &mut RoleText) -> Result<&mut Machine> {
+pub(crate) fn machine_of(role: &mut RoleText) -> Result<&mut Machine> {
     let mut resources = role.resources.values_mut();
     let found = resources.find_map(|resource| match &mut resource.kind {
         Kind::Machine { machine } => Some(&mut **machine),
         _ => None,
     });
     found.ok_or_else(|| problem!(InvalidRequest, "the definition contains no VM"))
+}
+
+/// What a copy of a VM still shares with its source, if that can matter.
+pub(crate) fn copy_warning(machine: &Machine) -> Option<String> {
+    machine.cards.iter().any(|card| !card.disconnected).then(|| {
+        "the guest keeps its host name and any static IP address, and network settings for the old MAC addresses no longer apply".to_owned()
+    })
 }
 
 /// Adds the drive of the resource [`SEED`].
@@ -95,12 +107,9 @@ pub(super) fn add_seed_drive(machine: &mut Machine) -> Result<()> {
             let what = "the VM has no free slot for a cloud-init disk";
             Problem::new(Code::InvalidRequest, what).next("remove a disk or CD-ROM drive")
         })?;
-    machine.drives.push(Drive {
-        number,
-        on: SEED.to_owned(),
-        bus,
-        reservations: false,
-    });
+    machine
+        .drives
+        .push(Drive::new(number, SEED.to_owned(), bus));
     Ok(())
 }
 
@@ -196,7 +205,14 @@ impl Draft {
                 .collect(),
             cloud_init: None,
             start,
+            labels: Labels::default(),
         })
+    }
+
+    /// Commands and schedules for a tag must not reach a copy by surprise. Returns a note if there were tags.
+    pub(crate) fn drop_tags(&mut self) -> Option<String> {
+        let tags = Vec::from_iter(std::mem::take(&mut self.labels.tags)).join(", ");
+        (!tags.is_empty()).then(|| format!("the copy does not have the tags {tags}"))
     }
 
     /// Gives the VM a new UUID, new MAC addresses and a new generation ID.
@@ -212,7 +228,7 @@ impl Draft {
         Ok(())
     }
 
-    pub(super) fn set_cloud_init(&mut self, config: Option<CloudInit>) -> Result<()> {
+    pub(crate) fn set_cloud_init(&mut self, config: Option<CloudInit>) -> Result<()> {
         self.cloud_init = config;
         if self.cloud_init.is_none() {
             return Ok(());
@@ -229,7 +245,7 @@ impl Draft {
         for (resource, size, source) in std::mem::take(&mut self.disks) {
             let mut volumes = state.disks.values().filter_map(|disk| disk.volume.as_ref());
             let original =
-                volumes.find(|volume| matches!(&source, Source::Volume { id } if *id == volume.id));
+                volumes.find(|volume| matches!(&source, Source::Volume { id } | Source::Snapshot { id, .. } if *id == volume.id));
             let own = original.map(|volume| volume.pool.as_str());
             let pool = database::choose(node, own.or(self.pool.as_deref()))?;
             let name = database::free_name(&state, &format!("{}-{resource}", self.name));
@@ -268,10 +284,31 @@ impl Draft {
         .transpose()
     }
 
-    /// Checks the VM without creating anything.
-    pub(crate) fn check(mut self, node: &Node) -> Result<()> {
-        let (role, _) = self.plan(node)?;
-        self.seed(&role).map(drop)
+    /// Checks the VM and the quota of its pool, without creating anything.
+    #[boxed::future]
+    pub(crate) async fn check(mut self, node: &Node) -> Result<()> {
+        let (role, planned) = self.plan(node)?;
+        self.seed(&role)?;
+        for pool in BTreeSet::from_iter(planned.iter().map(|it| &it.pool)) {
+            let needed = planned
+                .iter()
+                .filter(|it| it.pool == *pool)
+                .fold(0, |sum, it| it.disk.size.saturating_add(sum));
+            let status = San::of(node, pool).status().await?;
+            let left = status
+                .quota
+                .unwrap_or(u64::MAX)
+                .saturating_sub(status.provisioned);
+            if needed > left {
+                let [needed, left] = [needed, left].map(user_text::size::show);
+                return Err(problem!(
+                    NoSpace,
+                    "the disks need {needed}, but the quota of pool {pool} has {left} left"
+                )
+                .next("raise it with `sanctum pool set` on the SAN, or choose another pool"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks the VM and creates its disks.
@@ -316,7 +353,17 @@ impl Draft {
             Box::pin(crate::disk_copy::write_seed(node, &operation, disk, files)).await?;
         }
         let start = self.start && !machine.template;
+        let has_labels = !self.labels.is_empty();
+        let is_supported = look(node, |state| state.settings.feature_level >= cluster::SITES);
+        if has_labels && !is_supported {
+            running.warn(vec![
+                "the notes and tags are dropped: they need `sanctum cluster upgrade`".to_owned(),
+            ]);
+        }
         Ok(Created {
+            changes: Vec::from_iter(
+                (has_labels && is_supported).then_some(VmCommand::Label(self.labels)),
+            ),
             operation,
             disks,
             node: node.clone(),
@@ -347,7 +394,9 @@ impl Created {
             name: name.clone(),
             role: Box::new(self.role),
         };
-        self.operation.commit(vec![add], running).await?;
+        let changes = self.changes.into_iter().map(|change| change.on(&name));
+        let commands = std::iter::once(add).chain(changes).collect();
+        self.operation.commit(commands, running).await?;
         let Some(start) = start else { return Ok(()) };
         let started = crate::goal::commit(&self.node, start, None, None).await;
         started.map_err(|problem| {

@@ -1,6 +1,6 @@
 //! Adds, removes, grows and moves the disks of a VM.
 
-use api::vm_devices::{AddVmDisk, MoveVmDisk};
+use api::vm_devices::{AddVmDisk, LimitVmDisk, MoveVmDisk};
 use api::{Code, Problem, Result, problem};
 use cluster::Command;
 use cluster::devices::{Edit, Phase, Step};
@@ -61,8 +61,22 @@ impl Vm {
         let Some(size) = size else {
             return self.change(edit).await.map(|()| done);
         };
+        self.add_new_disk(edit, disk, size, pool.as_deref())
+            .await
+            .map(|()| done)
+    }
+
+    /// Creates the disk that `edit` adds, and deletes it again if the change fails.
+    #[boxed::future]
+    pub(super) async fn add_new_disk(
+        &self,
+        edit: Edit,
+        disk: String,
+        size: u64,
+        pool: Option<&str>,
+    ) -> Result<()> {
         self.check(&edit)?;
-        let pool = database::choose(&self.node, pool.as_deref())?;
+        let pool = database::choose(&self.node, pool)?;
         let what = format!("add a disk to VM {}", self.name);
         let mut operation =
             Operation::begin(&self.node, &what, Lock::Role(self.name.clone())).await?;
@@ -75,7 +89,21 @@ impl Vm {
             // This is refused if the VM has the disk after all.
             let _ = database::ask(&self.node, Command::DeleteDisk { name: disk }).await;
         }
-        added.map(|()| done)
+        added
+    }
+
+    pub(crate) async fn limit_disk(self, disk: String, new: LimitVmDisk) -> Result<String> {
+        let disk = self.disk_name(disk);
+        let drive = self.standing.role.drive_with(&disk);
+        let mut limits = drive
+            .ok_or_else(|| self.lacks(&format!("drive with disk {disk}")))?
+            .limits;
+        limits.iops = new.iops.unwrap_or(limits.iops);
+        limits.bandwidth = new.bandwidth.unwrap_or(limits.bandwidth);
+        let done = format!("set disk {disk} of VM {} to {limits}", self.name);
+        self.change(Edit::LimitDisk(disk, limits))
+            .await
+            .map(|()| done)
     }
 
     pub(crate) async fn remove_disk(self, disk: String) -> Result<String> {
@@ -262,7 +290,7 @@ impl Vm {
         disk.ok_or_else(|| self.lacks(&format!("disk {name}")))
     }
 
-    fn free_name(&self, stem: &str) -> String {
+    pub(super) fn free_name(&self, stem: &str) -> String {
         look(&self.node, |state| database::free_name(state, stem))
     }
 

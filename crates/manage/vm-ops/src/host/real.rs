@@ -5,11 +5,12 @@ use std::time::Duration;
 use api::{Code, Problem, Result, problem};
 use async_trait::async_trait;
 use boxed::BoxFuture;
-use cluster::guest::Ask;
+use cluster::guest::{Ask, Guest};
 use cluster::model::{Disk, Epoch, NodeId};
 use cluster::{Command, State};
 use futures_util::TryFutureExt;
 use jiff::Timestamp;
+use node::connector::{Connector, Duplex};
 use node::jobs::Attached;
 use node::links::{CallError, Place};
 use node::member::AskError;
@@ -69,6 +70,15 @@ impl Database for Node {
 
     fn record(&self, name: &str) -> Result<(u64, Option<Value>), RecordError> {
         self.record(name)
+    }
+
+    fn record_command(
+        &self,
+        name: &str,
+        expect: u64,
+        content: &Value,
+    ) -> Result<Command, RecordError> {
+        self.record_command(name, expect, content)
     }
 
     async fn set_record(
@@ -160,11 +170,20 @@ impl Guests for Node {
         self.disk_size(disk).await
     }
 
-    async fn guest(&self, vm: &str, ask: Ask) -> Result<()> {
+    async fn guest(&self, vm: &str, ask: Ask) -> Result<Guest> {
         self.guest(vm, &ask)
             .await
-            .map(drop)
             .map_err(|error| Problem::new(Code::Refused, error.to_string()))
+    }
+
+    async fn screen(&self, vm: &str) -> Result<Box<dyn Duplex>> {
+        self.connect(vm, Connector::Screen)
+            .await
+            .map_err(|error| problem!(Refused, "{error}"))
+    }
+
+    fn screenshots(&self) -> std::path::PathBuf {
+        self.screenshots()
     }
 
     async fn while_frozen(&self, vm: &str, action: BoxFuture<'_, ()>) -> Option<String> {

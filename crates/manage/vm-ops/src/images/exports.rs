@@ -184,6 +184,9 @@ pub(crate) async fn import(
     if new.new_identity {
         draft.renew_identity()?;
     }
+    if new.dry_run {
+        return draft.check(node).await;
+    }
     let created = Box::pin(draft.create(node, Lock::None, running)).await?;
     let disks = created.disks.iter();
     let pairs = disks

@@ -87,7 +87,11 @@ impl Guest {
         look(node, |state| check_addresses(state, &vm.machine.cards))?;
         vm.new_disks
             .splice(0..0, self.package.disks.iter().map(|(size, _)| *size));
-        Draft::new(node, vm)
+        let mut draft = Draft::new(node, vm)?;
+        let notes = &self.package.hardware.notes;
+        notes[..notes.floor_char_boundary(cluster::limits::NOTES_BYTES_MAX)]
+            .clone_into(&mut draft.labels.notes);
+        Ok(draft)
     }
 }
 
@@ -107,7 +111,7 @@ pub(crate) async fn plan(
                 .machine
                 .cards
                 .retain(|card| !card.bridge.is_empty());
-            guest.draft(node, connected)?.check(node)?;
+            guest.draft(node, connected)?.check(node).await?;
             let warnings = look(node, |state| {
                 network_warnings(state, &vm.machine.name, &vm.machine.cards)
             });

@@ -7,15 +7,15 @@ use api::snapshot::SnapshotEstimate;
 use api::task::ObjectType::Vm;
 use api::task::{ObjectType, Task, TaskKind};
 use api::vm_backups::{
-    NewVmBackup, PoolRepository, PoolRollback, PoolSnapshot, RestoreVm, VmBackup, VmBackupQuery,
-    VmSchedule, VmScheduleView,
+    BackupProof, NewVmBackup, PoolRepository, PoolRollback, PoolSnapshot, ProveBackup, RestoreVm,
+    VmBackup, VmBackupQuery, VmSchedule, VmScheduleView,
 };
 use changes::{By, Names};
 use peer_api::snapshots::GroupSnapshot;
 use tasks::NewTask;
 
 use crate::backups::{
-    backup, catalog, restore, rollback, scheduled_run, scheduler, schedules, snapshots,
+    backup, catalog, proof, restore, rollback, scheduled_run, scheduler, schedules, snapshots,
 };
 use crate::goal::{Goal, Subject};
 use crate::service::{VmOps, task, task_on};
@@ -167,7 +167,7 @@ pub async fn back_up(ops: VmOps, by: By, vm: String, new: NewVmBackup) -> Result
     let backup = backup::plan(&ops.current().await?, &vm, &new).await?;
     let task = task_on(TaskKind::BackUp, Vm, &vm, "back up VM");
     ops.spawn(by, task, |node, running| async move {
-        backup::run(&node, &backup, &running).await
+        Ok(backup::run(&node, &backup, &running).await?.1)
     })
 }
 
@@ -175,7 +175,7 @@ pub async fn back_up(ops: VmOps, by: By, vm: String, new: NewVmBackup) -> Result
 #[boxed::future]
 pub async fn list_backups(ops: VmOps, query: VmBackupQuery) -> Result<Vec<VmBackup>> {
     let mut all = catalog::all(&ops.node()?, query.repository.as_deref()).await?;
-    all.retain(|(backup, _)| query.vm.as_ref().is_none_or(|vm| *vm == backup.vm));
+    all.retain(|(backup, _)| query.vm.as_ref().is_none_or(|vm| backup.is_of(vm)));
     Ok(all.into_iter().map(|(backup, _)| backup).collect())
 }
 
@@ -205,6 +205,64 @@ pub async fn restore_vm(ops: VmOps, by: By, request: RestoreVm) -> Result<Task> 
     ops.spawn(by, task, |node, running| async move {
         restore::run(&node, request, &running).await
     })
+}
+
+/// Restores a backup without a network, boots it, and deletes it again.
+#[boxed::future]
+pub async fn prove(ops: VmOps, by: By, request: ProveBackup) -> Result<Task> {
+    let ProveBackup {
+        backup,
+        repository,
+        pool,
+        boot_timeout,
+    } = request;
+    let node = ops.current().await?;
+    crate::database::require_sites_level(&node, "a backup proof")?;
+    proof::boot_time(boot_timeout)?;
+    let found = restore::locate(
+        &node,
+        &RestoreVm {
+            backup,
+            repository,
+            pool,
+            ..RestoreVm::default()
+        },
+    )
+    .await?;
+    let task = task_on(
+        TaskKind::Verify,
+        Vm,
+        found.backup.name(),
+        "prove a backup of VM",
+    );
+    ops.spawn(by, task, |node, running| async move {
+        running.warn(found.warnings.clone());
+        let mut lines = vec![
+            proof::run(
+                &node,
+                found.san(&node),
+                &found.backup,
+                boot_timeout,
+                &running,
+            )
+            .await?,
+        ];
+        running.set_goal(&Goal::Reached).await;
+        lines.extend(found.warnings.iter().map(|it| format!("warning: {it}")));
+        Ok(lines.join("; "))
+    })
+}
+
+/// Lists the last backup proof of each VM.
+#[boxed::future]
+pub async fn proofs(ops: VmOps) -> Result<Vec<BackupProof>> {
+    proof::results::all(&ops.current().await?)
+}
+
+/// The screenshot of a VM's last backup proof.
+#[boxed::future]
+pub async fn proof_screenshot(ops: VmOps, vm: String) -> Result<String> {
+    proof::results::screenshot(&ops.current().await?, &vm).await
 }
 
 /// Lists the VM schedules.

@@ -3,7 +3,7 @@
 use api::Result;
 use api::machine::{CloudInit, NewCard};
 use api::task::{ObjectType, Task, TaskKind};
-use api::vm_devices::{AddVmDisk, MoveVmDisk, ResizeVmDisk, SetVmCdrom, SetVmNic};
+use api::vm_devices::{AddVmDisk, LimitVmDisk, MoveVmDisk, ResizeVmDisk, SetVmCdrom, SetVmNic};
 use changes::{By, Names};
 
 use crate::devices::Vm;
@@ -49,6 +49,36 @@ pub async fn resize_disk(ops: VmOps, by: By, names: Names, body: ResizeVmDisk) -
     start(&ops, by, &vm, &action, move |vm| {
         vm.resize_disk(disk, body.size)
     })
+}
+
+/// Limits the I/O of a disk of a VM.
+#[boxed::future]
+pub async fn limit_disk(ops: VmOps, by: By, names: Names, body: LimitVmDisk) -> Result<Task> {
+    let (vm, disk) = names;
+    let action = format!("limit disk {disk} of");
+    start(&ops, by, &vm, &action, move |vm| vm.limit_disk(disk, body))
+}
+
+/// Discards the pending hardware changes of a VM.
+#[boxed::future]
+pub async fn revert(ops: VmOps, by: By, vm: String) -> Result<Task> {
+    start(&ops, by, &vm, "discard the pending changes of", Vm::revert)
+}
+
+/// Saves the memory of a VM, and gives the VM a state disk if it has none.
+#[boxed::future]
+pub async fn save(ops: VmOps, by: By, vm: String) -> Result<Task> {
+    if super::lifecycle::definition(&ops, &vm)
+        .await?
+        .memory_disk()
+        .is_none()
+    {
+        by.needs_admin(
+            "save a VM that has no state disk yet",
+            "use `sanctum vm pause`",
+        )?;
+    }
+    start(&ops, by, &vm, "save", Vm::save)
 }
 
 /// Moves a disk of a VM to another pool.

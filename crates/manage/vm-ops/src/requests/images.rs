@@ -102,9 +102,14 @@ pub async fn import_export(ops: VmOps, by: By, new: ExportImport) -> Result<Task
     let task = task_on(TaskKind::Import, Vm, &name, "import VM");
     ops.spawn(by, task, |node, running| async move {
         let ids = Vec::from_iter(new.files.disks.values().cloned());
+        let done = if new.dry_run {
+            "checked the export for"
+        } else {
+            "imported"
+        };
         exports::import(&node, new, files, &running).await?;
         uploads.forget(&ids);
-        Ok(format!("imported VM {name}"))
+        Ok(format!("{done} VM {name}"))
     })
 }
 

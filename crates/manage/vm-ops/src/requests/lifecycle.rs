@@ -6,14 +6,15 @@ use api::task::ObjectType::Vm;
 use api::task::{Task, TaskKind};
 use changes::By;
 use cluster::Command;
-use cluster::model::{Kind, Role};
+use cluster::model::Role;
 use cluster::pool::Lock;
 
 use crate::backups::snapshots::check_no_locks;
-use crate::create::{Draft, clone_vm};
+use crate::clone::clone_vm;
+use crate::create::Draft;
 use crate::role_definition::unknown_vm;
 use crate::service::{VmOps, task, task_on};
-use crate::{Operation, look};
+use crate::{Operation, database, look};
 
 /// The latest definition of a VM.
 #[boxed::future]
@@ -45,7 +46,7 @@ pub async fn create(ops: VmOps, by: By, new: NewVm) -> Result<Task> {
     })
 }
 
-/// Clones a template or a stopped VM.
+/// Clones a template or a VM.
 #[boxed::future]
 pub async fn clone(ops: VmOps, by: By, source: String, new: NewVmClone) -> Result<Task> {
     definition(&ops, &source).await?;
@@ -53,9 +54,11 @@ pub async fn clone(ops: VmOps, by: By, source: String, new: NewVmClone) -> Resul
     let objects = [Vm.named(&new.name), Vm.named(&source)];
     let new_task = task(TaskKind::Clone, objects, format!("clone {object}"));
     ops.spawn(by, new_task, |node, running| async move {
-        clone_vm(&node, &source, new, &running)
-            .await
-            .map(|()| format!("cloned {object}"))
+        clone_vm(&node, &source, new, &running).await.map(|notes| {
+            [vec![format!("cloned {object}")], notes]
+                .concat()
+                .join("; ")
+        })
     })
 }
 
@@ -68,7 +71,7 @@ pub async fn destroy(ops: VmOps, by: By, name: String) -> Result<Task> {
     ops.spawn(by, task, |node, running| async move {
         let operation = Operation::begin(&node, &what, Lock::Role(name.clone())).await?;
         let role = definition(&own, &name).await?;
-        let disks = look(&node, |state| own_disks(state, &name, &role));
+        let disks = look(&node, |state| database::own_disks(state, &name, &role));
         check_no_locks(&node, &disks).await?;
         let mut commands = vec![Command::RemoveRole { name: name.clone() }];
         let names = disks.iter().cloned();
@@ -79,16 +82,4 @@ pub async fn destroy(ops: VmOps, by: By, name: String) -> Result<Task> {
             false => format!("deleted VM {name} and its disks: {}", disks.join(", ")),
         })
     })
-}
-
-/// The pool disks that only this VM uses, without ISO images.
-fn own_disks(state: &cluster::State, vm: &str, role: &Role) -> Vec<String> {
-    let own = role.resources.values().filter_map(|resource| {
-        let Kind::Disk { disk } = &resource.kind else {
-            return None;
-        };
-        let volume = state.disks.get(disk)?.volume.as_ref()?;
-        (!volume.iso && state.roles_of_disk(disk).all(|role| role == vm)).then(|| disk.clone())
-    });
-    own.collect()
 }

@@ -1,6 +1,5 @@
 //! A node with the real cluster database and a model of the SAN. Each commit, request and copy is a step.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +36,7 @@ pub(super) struct Site {
     pub(super) state: Mutex<State>,
     pub(super) san: Mutex<Stored>,
     pub(super) directory: tempfile::TempDir,
-    pub(super) records: Mutex<BTreeMap<String, (u64, Value)>>,
+
     /// How many of the next writes of a record fail.
     pub(super) failing_records: Mutex<usize>,
     keyring: Arc<Keyring>,
@@ -92,7 +91,6 @@ impl Site {
             state: state.into(),
             san: Mutex::default(),
             directory: super::scratch(),
-            records: Mutex::default(),
             failing_records: Mutex::default(),
             keyring: Keyring::create(CLUSTER).unwrap().into(),
         })
@@ -105,7 +103,7 @@ impl Site {
             state: self.state.lock().clone().into(),
             san: self.san.lock().clone().into(),
             directory: super::scratch(),
-            records: self.records.lock().clone().into(),
+
             keyring: Arc::clone(&self.keyring),
         })
     }
@@ -214,14 +212,23 @@ impl Database for Model {
     }
 
     fn record(&self, name: &str) -> Result<(u64, Option<Value>), RecordError> {
-        Ok(self
-            .0
-            .records
-            .lock()
-            .get(name)
-            .map_or((0, None), |(revision, value)| {
-                (*revision, Some(value.clone()))
-            }))
+        let record = self.0.state.lock().records.get(name).cloned();
+        Ok(record.map_or((0, None), |it| {
+            (it.revision, serde_json::from_str(&it.sealed).ok())
+        }))
+    }
+
+    fn record_command(
+        &self,
+        name: &str,
+        expect: u64,
+        content: &Value,
+    ) -> Result<Command, RecordError> {
+        Ok(Command::SetRecord {
+            name: name.to_owned(),
+            expect,
+            sealed: content.to_string(),
+        })
     }
 
     async fn set_record(
@@ -234,10 +241,8 @@ impl Database for Model {
             *left -= 1;
             return Err(RecordError::Unreadable(name.to_owned()));
         }
-        self.0
-            .records
-            .lock()
-            .insert(name.to_owned(), (expect + 1, content));
+        let command = self.record_command(name, expect, &content)?;
+        self.0.state.lock().apply(0, &command).unwrap();
         Ok(())
     }
 }
@@ -311,8 +316,27 @@ impl Guests for Model {
         Some(self.0.state.lock().disks.get(disk)?.volume.as_ref()?.size)
     }
 
-    async fn guest(&self, _: &str, _: Ask) -> Result<()> {
-        Err(problem!(Refused, "the model runs no guests"))
+    /// A guest has an agent unless a disk holds `broken`.
+    async fn guest(&self, vm: &str, _: Ask) -> Result<cluster::guest::Guest> {
+        let state = self.0.state.lock().clone();
+        let role = &state.roles[vm].role;
+        assert!(role.machine().unwrap().cards.is_empty());
+        let mut disks = role.resources.keys().filter_map(|on| role.cluster_disk(on));
+        let boots = disks.all(|disk| {
+            self.0
+                .with_data(&state.disks[disk], |data| data != "broken")
+        });
+        Ok(super::body(
+            json!({"state": "running", "accelerated": true, "qemu": "7.2", "inside": boots.then(|| json!({}))}),
+        ))
+    }
+
+    async fn screen(&self, _: &str) -> Result<Box<dyn node::connector::Duplex>> {
+        Err(problem!(Refused, "the model has no screens"))
+    }
+
+    fn screenshots(&self) -> std::path::PathBuf {
+        self.0.directory.path().to_owned()
     }
 
     async fn while_frozen(&self, _: &str, action: BoxFuture<'_, ()>) -> Option<String> {

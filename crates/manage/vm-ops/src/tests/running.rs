@@ -14,7 +14,7 @@ use super::{MIB, Operation, Started, body, new_vm, pair};
 use crate::requests::{devices, lifecycle};
 use crate::{Node, VmOps, look};
 
-fn start_vm(site: &Site) {
+pub(super) fn start_vm(site: &Site) {
     let mut state = site.state.lock();
     let mut at = Placement::new(NodeId(1), state.epoch, Wait::default());
     let standing = state.roles.get_mut("mail").unwrap();
@@ -106,4 +106,54 @@ fn add_a_disk() {
         ..Operation::of(start)
     }
     .check();
+}
+
+#[test]
+fn clone_a_running_vm() {
+    let start = |ops| {
+        lifecycle::clone(
+            ops,
+            by(),
+            "mail".into(),
+            body(json!({"name": "copy", "disk_size": 2 * MIB})),
+        )
+    };
+    Operation {
+        adjust: start_vm,
+        ..Operation::of(start)
+    }
+    .check();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clone_deletes_only_the_snapshots_of_clones() {
+    let (ops, site) = super::inventory::site().await;
+    start_vm(&site);
+    for volume in site
+        .san
+        .lock()
+        .volumes
+        .values_mut()
+        .filter(|it| it.label.starts_with("mail"))
+    {
+        let mut left = volume.snapshots[0].clone();
+        left.0.name = "clone-interrupted".into();
+        left.0.labels.schedule = Some(format!("{}(clone)", peer_api::snapshots::SCHEDULE_PREFIX));
+        volume.snapshots.push(left);
+    }
+    super::inventory::run(
+        &ops,
+        lifecycle::clone(
+            ops.clone(),
+            by(),
+            "mail".into(),
+            body(json!({"name": "copy"})),
+        ),
+    )
+    .await
+    .unwrap();
+    let left = crate::requests::backups::vm_snapshots(ops, "mail".into())
+        .await
+        .unwrap();
+    assert_eq!(Vec::from_iter(left.iter().map(|it| &it.name)), ["one"]);
 }

@@ -205,6 +205,14 @@ impl Volumes for Pool<'_> {
             let data = match source {
                 Source::Blank => "blank".to_owned(),
                 Source::Volume { id } => stored.volume(&id)?.data.clone(),
+                Source::Snapshot { id, name } => stored
+                    .volume(&id)?
+                    .snapshots
+                    .iter()
+                    .find(|it| it.0.name == name)
+                    .unwrap()
+                    .1
+                    .clone(),
                 Source::Backup { id, .. } => stored
                     .backups
                     .iter()

@@ -18,7 +18,7 @@ use san_config::pool::{Pool, is_hex};
 use san_config::snapshot::SnapshotSpace;
 use scsi::epoch::{Enrolment, Gate, Writers};
 
-use crate::snapshot::{ErrorKind, SnapshotError};
+use crate::snapshot::{ErrorKind, Reader, SnapshotError};
 use crate::{Service, ServiceError};
 
 type Result<T> = std::result::Result<T, SnapshotError>;
@@ -253,6 +253,34 @@ impl Storage {
         Ok(())
     }
 
+    /// Like [`Self::create`], for an independent copy of a snapshot.
+    pub fn create_from(
+        &self,
+        new: &Backing,
+        from: &Reader,
+        progress: &(dyn Fn(u64) -> bool + Send + Sync),
+    ) -> Result<()> {
+        match (self, new) {
+            (_, Backing::Image { path, .. }) => {
+                let copied = disk::clone_image(path, from.size(), from.file(), None, |image| {
+                    from.copy_to(image, &|done, _| progress(done))
+                        .map_err(SnapshotError::from)
+                });
+                copied.map(drop)
+            }
+            (Self::Ceph { handle, .. }, Backing::Rbd { image, size, .. }) => {
+                handle.create_image(image, *size)?;
+                let to = handle.open_image(image, false)?;
+                to.lock()?;
+                let copied =
+                    copy_snapshot(from, &RbdWriter::new(to.clone(), *size, None), progress);
+                to.unlock()?;
+                copied.map_err(|error| failure(format!("cannot copy the snapshot: {error}")))
+            }
+            _ => Err(foreign()),
+        }
+    }
+
     /// Completes a new image: gives it its full size, an identity, and an epoch gate that admits no writer.
     pub fn complete(&self, backing: &mut Backing, enrolment: Enrolment) -> Result<()> {
         let gate = Gate {
@@ -372,6 +400,21 @@ impl Storage {
             }
         }
     }
+}
+
+fn copy_snapshot(from: &Reader, to: &RbdWriter, progress: &dyn Fn(u64) -> bool) -> io::Result<()> {
+    for offset in (0..from.size()).step_by(RBD_CHUNK_BYTES) {
+        if !progress(offset) {
+            return Err(io::Error::other("the copy was canceled"));
+        }
+        let range = offset..from.size().min(offset + RBD_CHUNK_BYTES as u64);
+        if from.has_data(range.clone())? {
+            let mut data = vec![0; range.count()];
+            from.read_at(offset, &mut data)?;
+            to.write_at(offset, &data)?;
+        }
+    }
+    Ok(())
 }
 
 fn copy_rbd(from: &ceph::Image, to: &RbdWriter, progress: &dyn Fn(u64) -> bool) -> Result<()> {

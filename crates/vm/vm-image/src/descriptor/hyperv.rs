@@ -83,6 +83,7 @@ fn content(input: &Input, vm: &Value) -> Result<(Hardware, Vec<Disk>)> {
         uefi: Some(uefi),
         secure_boot: uefi && flag(vm, "SecureBoot"),
         tpm: flag(vm, "TpmEnabled"),
+        notes: text(vm, "Notes").replace("\r\n", "\n"),
         ..Hardware::default()
     };
     hardware.set_uuid(&text(vm, "BiosGuid"), None);
@@ -127,8 +128,5 @@ fn content(input: &Input, vm: &Value) -> Result<(Hardware, Vec<Disk>)> {
 fn list_dropped(vm: &Value, hardware: &mut Hardware) {
     if flag(vm, "DynamicMemoryEnabled") {
         hardware.dropped.push("dynamic memory is not imported: the VM gets a fixed size, by default its startup memory".to_owned());
-    }
-    if !text(vm, "Notes").is_empty() {
-        hardware.omit("the text of the notes");
     }
 }

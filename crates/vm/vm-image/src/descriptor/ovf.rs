@@ -186,6 +186,10 @@ impl<'a> Descriptor<'a> {
         let mut hardware = self.hardware()?;
         let disks = self.disks(&mut hardware)?;
         self.list_dropped(&mut hardware);
+        let notes = elements(self.system, "Annotation")
+            .filter_map(|node| node.text())
+            .map(str::trim);
+        hardware.notes = Vec::from_iter(notes).join("\n");
         Ok((hardware, disks))
     }
 
@@ -224,7 +228,6 @@ impl<'a> Descriptor<'a> {
                 "Property",
                 "the list of OVF properties, with which an appliance configures itself,",
             ),
-            ("Annotation", "the annotation"),
             ("Configuration", "the choice of other deployment sizes"),
         ] {
             if elements(self.root, element).next().is_some() {

@@ -174,8 +174,9 @@ impl Vmx<'_> {
                 .is_some_and(|device| !devices.contains(&device));
             if is_absent && value.to_lowercase().ends_with(".vmdk") {
                 hardware.omit(format!("the detached disk {value:?}"));
+            } else if key == "annotation" {
+                hardware.notes = value.trim().replace("\r\n", "\n");
             } else if [
-                "annotation",
                 "bios.bootorder",
                 "checkpoint.vmstate",
                 "cpuid.corespersocket",

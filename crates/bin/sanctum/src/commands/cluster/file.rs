@@ -88,7 +88,7 @@ impl Definition {
 }
 
 /// A version 4 UUID (RFC 9562, section 5.4).
-pub(super) fn random_uuid() -> Result<String, Failure> {
+pub(crate) fn random_uuid() -> Result<String, Failure> {
     let mut bytes = [0_u8; 16];
     let filled = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty());
     filled.map_err(|error| Failure::local("cannot generate a UUID", &error.into()))?;

@@ -8,9 +8,11 @@ mod ending;
 mod hardware;
 mod has;
 mod images;
+mod inventory;
 mod moving;
 mod remove;
 mod rules;
+mod selection;
 mod serial;
 mod set;
 pub(crate) mod snapshot;
@@ -23,6 +25,7 @@ use api::cluster::RoleText;
 use api::machine::{Ask, Bus, Guest, GuestState, Machine, MachineView, Waits};
 use clap::Subcommand;
 
+use self::selection::Vms;
 use super::file;
 use super::role::settle::{self, Goal, Patience};
 use super::role::{self, define};
@@ -58,6 +61,8 @@ pub(crate) enum Command {
     Create(Box<create::Create>),
     #[command(flatten)]
     Templates(templates::Command),
+    #[command(flatten)]
+    Inventory(inventory::Command),
     /// Change the hardware or placement of a VM; hardware changes apply at its next start
     #[command(after_help = "Examples:\n  \
         sanctum vm set mail --cpus 4 --memory 8G\n  \
@@ -76,11 +81,11 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Start a VM
-    #[command(after_help = "Examples:\n  sanctum vm start mail")]
+    /// Start VMs
+    #[command(after_help = "Examples:\n  sanctum vm start mail\n  sanctum vm start db tag:web")]
     Start {
-        /// VM name
-        vm: String,
+        #[command(flatten)]
+        vms: Vms,
         #[command(flatten)]
         patience: Patience,
     },
@@ -93,16 +98,15 @@ pub(crate) enum Command {
     Restart(ending::Restart),
     /// Pause a VM
     #[command(after_help = "Examples:\n  sanctum vm pause mail")]
-    Pause {
-        /// VM name
-        vm: String,
-    },
-    /// Resume a paused VM
+    Pause(Vms),
+    /// Save the memory of a VM and stop it; it continues after `vm resume` or `vm start`
+    ///
+    /// A VM without a state disk gets one from its pool.
+    #[command(after_help = "Examples:\n  sanctum vm save mail")]
+    Save(Vms),
+    /// Resume a paused or saved VM
     #[command(after_help = "Examples:\n  sanctum vm resume mail")]
-    Resume {
-        /// VM name
-        vm: String,
-    },
+    Resume(Vms),
     /// Hard-reset a VM; unsaved data in the guest is lost
     #[command(after_help = "Examples:\n  sanctum vm reset mail")]
     Reset {
@@ -184,11 +188,8 @@ impl Command {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let client = &context.client;
         match self {
-            Self::List => {
-                let machines = client.machines().await?;
-                let rows = machines.iter().map(row).collect();
-                context.output.list(&machines, &HEADER, rows)
-            }
+            Self::List => list(context).await,
+            Self::Inventory(command) => Box::pin(command.run(context)).await,
             Self::Show { vm, definition } => show(context, &vm, definition).await,
             Self::Edit { vm, file } => {
                 client.machine(&vm).await?;
@@ -197,15 +198,29 @@ impl Command {
             Self::Create(create) => Box::pin(create.run(context)).await,
             Self::Templates(command) => command.run(context).await,
             Self::Set(set) => set.run(context).await,
-            Self::Start { vm, patience } => {
-                client.machine(&vm).await?;
-                client.start_role(&vm).await?;
-                settle::wait(context, &vm, Goal::Online, patience).await
+            Self::Start { vms, patience } => {
+                let wait = async |vm: &str| settle::wait(context, vm, Goal::Online, patience).await;
+                vms.together(context, async |vm| start(context, vm).await, wait)
+                    .await
             }
             Self::Stop(stop) => stop.run(context).await,
             Self::Restart(restart) => restart.run(context).await,
-            Self::Pause { vm } => ask(context, &vm, Ask::Pause, "paused").await,
-            Self::Resume { vm } => ask(context, &vm, Ask::Resume, "resumed").await,
+            Self::Pause(vms) => {
+                vms.each(context, async |vm| {
+                    ask(context, vm, Ask::Pause, "paused").await
+                })
+                .await
+            }
+            Self::Save(vms) => {
+                vms.each(context, async |vm| {
+                    crate::progress::report(context, client.save_vm(vm)).await
+                })
+                .await
+            }
+            Self::Resume(vms) => {
+                vms.each(context, async |vm| resume(context, vm).await)
+                    .await
+            }
             Self::Reset { vm } => ask(context, &vm, Ask::Reset, "reset").await,
             Self::PowerButton { vm } => {
                 let sentence = "power button pressed";
@@ -243,6 +258,44 @@ fn on_off(text: &str) -> Result<bool, &'static str> {
         "on" | "true" | "t" | "yes" | "y" | "1" => Ok(true),
         "off" | "false" | "f" | "no" | "n" | "0" => Ok(false),
         _ => Err("expected on or off"),
+    }
+}
+
+async fn list(context: &Context) -> Result<(), Failure> {
+    let machines = context.client.machines().await?;
+    let (mut header, mut rows) = (HEADER.to_vec(), Vec::from_iter(machines.iter().map(row)));
+    if machines.iter().any(|vm| !vm.labels.tags.is_empty()) {
+        header.push("tags");
+        rows.iter_mut()
+            .zip(&machines)
+            .for_each(|(row, vm)| row.push(tags(vm)));
+    }
+    context.output.list(&machines, &header, rows)
+}
+
+fn tags(vm: &MachineView) -> String {
+    Vec::from_iter(vm.labels.tags.iter().cloned()).join(",")
+}
+
+async fn start(context: &Context, vm: &str) -> Result<(), Failure> {
+    context.client.machine(vm).await?;
+    context.client.start_role(vm).await?;
+    Ok(())
+}
+
+async fn resume(context: &Context, vm: &str) -> Result<(), Failure> {
+    match context.client.machine(vm).await?.saved {
+        Some(true) => {
+            start(context, vm).await?;
+            settle::wait(
+                context,
+                vm,
+                Goal::Online,
+                Patience::of(None, std::time::Duration::ZERO),
+            )
+            .await
+        }
+        _ => ask(context, vm, Ask::Resume, "resumed").await,
     }
 }
 
@@ -323,7 +376,12 @@ fn waiting(waits: &Waits) -> String {
 /// Why it is not as it should be, or not where.
 fn why(machine: &MachineView) -> Option<String> {
     let waits = machine.waits.as_ref().map(|waits| &waits.why);
-    machine.why.as_ref().or(waits).cloned()
+    machine
+        .why
+        .as_ref()
+        .or(waits)
+        .cloned()
+        .or_else(|| machine.saved.map(|_| "saved".to_owned()))
 }
 
 fn memory(machine: &Machine) -> String {
@@ -364,6 +422,11 @@ fn told(view: &MachineView, role: &RoleText) -> String {
     fields.extend(view.next.as_ref().map(|_| ("pending", changed(view))));
     fields.extend(told_machine(role));
     fields.extend(define::told_place(role));
+    fields.extend(
+        [("tags", tags(view)), ("notes", view.labels.notes.clone())]
+            .into_iter()
+            .filter(|(_, text)| !text.is_empty()),
+    );
     output::block(fields)
 }
 
@@ -375,7 +438,12 @@ fn changed(view: &MachineView) -> String {
         count(machine.processors.into(), "vCPU"),
         memory(machine)
     );
+    let lines = view
+        .pending
+        .iter()
+        .map(|it| format!("\n{}: {} -> {}", it.setting, it.now, it.next));
     format!("the hardware below applies after `sanctum vm restart {role}`; now running with {has}")
+        + &String::from_iter(lines)
 }
 
 /// The other nodes: those that it can go to, and why not to the rest.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::Place;
 use cluster::devices::{DeviceChange, Edit, Phase};
-use cluster::machine::Card;
+use cluster::machine::{Card, DiskLimits};
 use cluster::model::Kind;
 use qmp::command::{QueryStatus, RunState};
 use tokio::sync::OwnedMutexGuard;
@@ -16,7 +16,7 @@ use vm::{Monitor, Served, growth};
 
 use super::{disk_socket, tap};
 use crate::host::Shared;
-use crate::machine::{Guest, is_paused};
+use crate::machine::{Guest, MEMORY, is_paused};
 use crate::moves::guest;
 use crate::{Host, Orders, Trouble, disk, limits, program};
 
@@ -50,6 +50,8 @@ impl Host {
                 copied = work.copy(*bandwidth, progress) => copied,
                 trouble = self.disk_failure(work.new_disk()) => Err(trouble),
             },
+            Edit::LimitDisk(_, limits) => work.throttle(Some(*limits)).await,
+            Edit::AddStateDisk(_) => work.link(&change.resource, MEMORY.to_owned()).map(drop),
             Edit::AddNic(card) => work.add_nic(card).await,
             Edit::SetNic(card) => work.set_nic(card).await,
             Edit::RemoveNic(card) => work.unplug(Device::Nic(card.number)).await,
@@ -209,7 +211,11 @@ impl Work<'_> {
                     .await
             }
             Edit::MoveDisk { .. } => self.end_copy(false).await,
-            Edit::RemoveDisk(_) | Edit::RemoveNic(_) | Edit::GrowDisk { .. } => Ok(()),
+            Edit::LimitDisk(..) => self.throttle(None).await,
+            Edit::AddStateDisk(_)
+            | Edit::RemoveDisk(_)
+            | Edit::RemoveNic(_)
+            | Edit::GrowDisk { .. } => Ok(()),
         }
     }
 
@@ -264,6 +270,15 @@ impl Work<'_> {
         tap::reconnect(&self.vm.tap(card.number), card).await?;
         hotplug::set_link(&mut monitor, card).await?;
         Ok(monitor.ask(&ANNOUNCEMENT).await.map(drop)?)
+    }
+
+    /// `None` restores the previous limits.
+    async fn throttle(self, limits: Option<DiskLimits>) -> Result<(), Trouble> {
+        let (mut monitor, _turn) = self.monitor().await?;
+        if let Some(drive) = &self.change.old {
+            hotplug::throttle(&mut monitor, drive, limits.unwrap_or(drive.limits)).await?;
+        }
+        Ok(())
     }
 
     async fn set_disc(self, number: u8, resource: Option<&str>) -> Result<(), Trouble> {

@@ -27,7 +27,7 @@ operations! {
     delete_pool_disk(disk: &str) -> Task = govern(Delete, "/cluster/pool-disks/{disk}");
     /// Create a VM together with its disks
     create_vm() body(NewVm) -> Task = govern(Post, "/cluster/vm-creations");
-    /// Clone a template or a stopped VM
+    /// Clone a template or a VM
     clone_vm(role: &str) body(NewVmClone) -> Task = govern(Post, "/cluster/machines/{role}/clones");
     /// Make a stopped VM a template, or a template a VM
     set_vm_template(role: &str) body(VmTemplate) -> ClusterView = govern(Put, "/cluster/machines/{role}/template");

@@ -5,8 +5,8 @@ use crate::machine::NewVmSnapshot;
 use crate::schedule::{Expiring, Retention};
 use crate::view::Task;
 use crate::vm_backups::{
-    NewVmBackup, PoolRepository, PoolRollback, PoolSnapshot, RestoreVm, VmBackup, VmBackupQuery,
-    VmSchedule, VmScheduleView,
+    BackupProof, NewVmBackup, PoolRepository, PoolRollback, PoolSnapshot, ProveBackup, RestoreVm,
+    VmBackup, VmBackupQuery, VmSchedule, VmScheduleView,
 };
 
 operations! {
@@ -39,6 +39,12 @@ operations! {
         = govern(Delete, "/cluster/repositories/{repository}/backups/{backup}");
     /// Restore a backup as a VM on new disks
     restore_vm() body(RestoreVm) -> Task = govern(Post, "/cluster/vm-backups/restore");
+    /// Restore a backup without a network, boot it, and delete it again
+    prove_vm_backup() body(ProveBackup) -> Task = govern(Post, "/cluster/vm-proofs");
+    /// List the last backup proof of each VM
+    vm_proofs() -> Vec<BackupProof> = get("/cluster/vm-proofs");
+    /// Get the screen at the end of a VM's last backup proof, as a PNG image in Base64
+    vm_proof_screenshot(role: &str) -> String = get("/cluster/vm-proofs/{role}/screenshot").by(super::Operator);
     /// List the schedules of VM snapshots and backups
     vm_schedules() -> Vec<VmScheduleView> = get("/cluster/vm-schedules");
     /// Create a VM schedule

@@ -66,6 +66,8 @@ fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView
         guest: None,
         untold: None,
         save_error: None,
+        labels: standing.labels.clone(),
+        pending: Vec::new(),
         saved: standing.is_saved().then_some(true),
     })
 }
@@ -87,6 +89,7 @@ async fn show(app: App, name: String) -> Result<MachineView> {
             why: why.map(|why| why.to_string()),
         };
         machine.places = state.places(&name).into_iter().map(place).collect();
+        machine.pending = vm_ops::pending_changes(state.roles.get(&name)?);
         machine.save_error = state.save_error(&name).map(str::to_owned);
         Some(machine)
     };

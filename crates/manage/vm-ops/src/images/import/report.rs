@@ -2,6 +2,7 @@
 
 use api::machine::{Firmware, Mac, NewCard, NewVm, Os};
 use api::vm_images::ImportReport;
+use cluster::limits::NOTES_BYTES_MAX;
 use user_text::size::show;
 use vm_image::Nic;
 
@@ -55,6 +56,7 @@ pub(super) fn compare(guest: &Guest, vm: &NewVm) -> ImportReport {
         &word(machine.bus),
     );
     report.disks(guest);
+    report.doubts(guest, is_uefi);
     for (number, card) in machine.cards.iter().enumerate() {
         report.nic(number, source.nics.get(number), card);
     }
@@ -84,6 +86,28 @@ pub(super) fn compare(guest: &Guest, vm: &NewVm) -> ImportReport {
 }
 
 impl Report {
+    /// Lists the notes, and what the files cannot show.
+    fn doubts(&mut self, guest: &Guest, is_uefi: bool) {
+        let (Self(report), source) = (self, &guest.package.hardware);
+        match source.notes.len() {
+            0 => {}
+            1..=NOTES_BYTES_MAX => report.kept.push("notes".to_owned()),
+            _ => report
+                .changed
+                .push(format!("notes: cut to {NOTES_BYTES_MAX} bytes")),
+        }
+        if !is_uefi && !guest.partitions.has_bios_code {
+            report.changed.push(
+                "disk 0 has no boot loader for a BIOS, so the VM may not boot from it".to_owned(),
+            );
+        }
+        // A base disk does not name its checkpoints. A descriptor names the current file.
+        let mut images = guest.package.disks.iter().flat_map(|(_, image)| image);
+        if source.cpus.is_none() && images.any(|image| image.format_name().starts_with("vhd")) {
+            report.dropped.push("checkpoints in other folders cannot be found: if Hyper-V lists any for this VM, the imported data is old".to_owned());
+        }
+    }
+
     fn disks(&mut self, guest: &Guest) {
         let mut names = Vec::new();
         for (number, (size, image)) in guest.package.disks.iter().enumerate() {

@@ -20,6 +20,8 @@ pub(super) const DISK: Key = ("disk", "on");
 pub(super) const BUS: Key = same("bus");
 pub(super) const CDROM: Key = same("cdrom");
 pub(super) const RESERVATIONS: Key = same("reservations");
+pub(super) const IOPS: Key = same("iops");
+pub(super) const BANDWIDTH: Key = same("bandwidth");
 pub(super) const NUMBER: Key = same("number");
 pub(super) const NICS: Key = ("nics", "cards");
 pub(super) const BRIDGE: Key = same("bridge");
@@ -106,6 +108,9 @@ pub(super) fn expand(name: &str, value: Value) -> Result<Value, String> {
                 list => list,
             };
             Ok(Value::Array(all.into_iter().map(any).collect()))
+        }
+        ("bandwidth", Value::String(text)) => {
+            Value::try_from(user_text::size::parse(&text)?).map_err(|error| error.to_string())
         }
         ("failback", Value::String(text)) => {
             Value::try_from(failback(&text)?).map_err(|error| error.to_string())

@@ -146,6 +146,10 @@ fn drives(
             (bus, _) => bus.unwrap_or_default(),
         };
         let reservations = section.get(keys::RESERVATIONS)?.unwrap_or(false);
+        let limits = section.apply(
+            &[keys::IOPS, keys::BANDWIDTH],
+            api::machine::DiskLimits::default(),
+        )?;
         let mut old = before.iter();
         let old = old.find(|old| old.number == number && is_same(index, old));
         let name = old.map_or_else(|| keys::drive_resource(number), |old| old.on.clone());
@@ -158,6 +162,7 @@ fn drives(
             on,
             bus,
             reservations,
+            limits,
         });
     }
     Ok(drives)

@@ -75,6 +75,12 @@ fn devices(machine: &Machine, rest: &mut Rest) -> Result<String, Failure> {
         if drive.reservations {
             all.push((keys::RESERVATIONS.0, true.into()));
         }
+        for (key, limit) in [
+            (keys::IOPS, drive.limits.iops),
+            (keys::BANDWIDTH, drive.limits.bandwidth),
+        ] {
+            all.extend((limit > 0).then(|| (key.0, limit.cast_signed().into())));
+        }
         let _ = write!(text, "\n[[{}]]\n{}", keys::DISKS.0, lines(&all));
     }
     for card in &machine.cards {

@@ -151,7 +151,17 @@ pub(in super::super) async fn stop(
 ) -> Result<(), Failure> {
     let before = context.client.cluster().await?;
     context.client.stop_role(name).await?;
-    let confirm = saving::check(context, &before, Some(name), "the VM has stopped");
+    stopped(context, &before, name, wait).await
+}
+
+/// The second half of [`stop`]. `before` is from before the request.
+pub(in super::super) async fn stopped(
+    context: &Context,
+    before: &api::cluster::ClusterView,
+    name: &str,
+    wait: Patience,
+) -> Result<(), Failure> {
+    let confirm = saving::check(context, before, Some(name), "the VM has stopped");
     wait_on(context, (name, None), Goal::Offline, wait, confirm).await
 }
 

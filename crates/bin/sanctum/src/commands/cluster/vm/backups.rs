@@ -1,5 +1,6 @@
 //! Snapshots, backups and schedules of VMs on pool disks.
 
+mod proofs;
 mod schedule;
 mod snapshots;
 
@@ -10,6 +11,7 @@ use user_text::size;
 
 pub(crate) use self::snapshots::DiskSnapshot;
 pub(super) use self::snapshots::list as list_snapshots;
+use super::selection::Vms;
 use crate::cli::Context;
 use crate::commands::nothing_done;
 use crate::commands::snapshot::view::local_time;
@@ -21,7 +23,7 @@ use crate::prompt::Consent;
 pub(crate) enum Command {
     #[command(flatten)]
     Snapshots(snapshots::VmSnapshot),
-    /// Back up VMs, and list and delete their backups
+    /// Back up VMs, and list, prove and delete their backups
     #[command(subcommand)]
     #[command(after_help = "Examples:\n  sanctum vm backup run mail\n  sanctum vm backup list")]
     Backup(Backup),
@@ -31,6 +33,16 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  sanctum vm restore mail --start\n  \
         sanctum vm restore 5f2c81d0 mail-test --bridge br0=lab")]
     Restore(Restore),
+    /// List or download files from a backup or snapshot of a VM
+    #[command(
+        after_help = "Examples:\n  sanctum vm files mail\n  sanctum vm files mail /sda1/etc/hosts --to ."
+    )]
+    Files {
+        /// VM name
+        vm: String,
+        #[command(flatten)]
+        files: crate::commands::files::Files,
+    },
     /// Schedule snapshots and backups of VMs
     #[command(subcommand)]
     #[command(after_help = "Examples:\n  sanctum vm schedule list")]
@@ -43,8 +55,8 @@ pub(crate) enum Backup {
     #[command(visible_alias = "create")]
     #[command(after_help = "Examples:\n  sanctum vm backup run mail --repository nas")]
     Run {
-        /// VM name
-        vm: String,
+        #[command(flatten)]
+        vms: Vms,
         /// Backup repository (default: the only repository of the VM's pool)
         #[arg(long)]
         repository: Option<String>,
@@ -61,6 +73,8 @@ pub(crate) enum Backup {
         #[arg(long)]
         repository: Option<String>,
     },
+    #[command(flatten)]
+    Proofs(proofs::Command),
     /// Delete a backup that this cluster made
     #[command(after_help = "Examples:\n  sanctum vm backup delete 5f2c81d0")]
     Delete {
@@ -93,6 +107,9 @@ pub(crate) struct Restore {
     /// Generate a new UUID and new MAC addresses, for a VM whose original runs in another cluster
     #[arg(long)]
     new_identity: bool,
+    /// Leave the cables of all NICs unplugged, so that the guest cannot conflict with its original
+    #[arg(long)]
+    disconnected: bool,
     /// Start the VM
     #[arg(long)]
     start: bool,
@@ -109,6 +126,7 @@ impl Command {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Self::Snapshots(command) => command.run(context).await,
+            Self::Files { vm, files } => Box::pin(files.run(context, Some(vm), None)).await,
             Self::Backup(command) => command.run(context).await,
             Self::Schedule(command) => command.run(context).await,
             Self::Restore(restore) => {
@@ -120,6 +138,7 @@ impl Command {
                     bridges: restore.bridges.into_iter().collect(),
                     new_identity: restore.new_identity,
                     start: restore.start,
+                    disconnected: restore.disconnected,
                 };
                 progress::report(context, context.client.restore_vm(&request)).await
             }
@@ -131,13 +150,16 @@ impl Backup {
     async fn run(self, context: &Context) -> Result<(), Failure> {
         let client = &context.client;
         match self {
+            Self::Proofs(command) => command.run(context).await,
             Self::Run {
-                vm,
+                vms,
                 repository,
                 full,
             } => {
                 let new = NewVmBackup { repository, full };
-                progress::report(context, client.back_up_vm(&vm, &new)).await
+                let run =
+                    async |vm: &str| progress::report(context, client.back_up_vm(vm, &new)).await;
+                vms.each(context, run).await
             }
             Self::List { vm, repository } => {
                 let all = client.vm_backups(&VmBackupQuery { vm, repository }).await?;
@@ -204,7 +226,10 @@ const COLUMNS: [&str; 8] = [
 fn row(backup: &VmBackup) -> Vec<String> {
     vec![
         backup.short_id().to_owned(),
-        backup.vm.clone(),
+        backup.renamed_to.as_ref().map_or_else(
+            || backup.vm.clone(),
+            |name| format!("{name} (was {})", backup.vm),
+        ),
         local_time(backup.created),
         backup.consistency.to_string(),
         size::show(backup.size),

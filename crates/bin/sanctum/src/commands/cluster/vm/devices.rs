@@ -2,7 +2,7 @@
 
 use api::machine::NewCard;
 use api::view::Task;
-use api::vm_devices::{AddVmDisk, MoveVmDisk, ResizeVmDisk, SetVmCdrom, SetVmNic};
+use api::vm_devices::{AddVmDisk, LimitVmDisk, MoveVmDisk, ResizeVmDisk, SetVmCdrom, SetVmNic};
 use clap::Subcommand;
 use user_text::size;
 
@@ -13,7 +13,7 @@ use crate::progress;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Add, remove, resize or move the disks of a running or stopped VM
+    /// Add, remove, resize, limit or move the disks of a running or stopped VM
     #[command(subcommand)]
     Disk(Disk),
     /// Add, remove or reconnect the NICs of a running or stopped VM
@@ -51,6 +51,12 @@ pub(crate) enum Command {
         vm: String,
         #[command(flatten)]
         options: Box<CloudInitOptions>,
+    },
+    /// Discard the hardware changes that wait for a VM's next start
+    #[command(after_help = "Examples:\n  sanctum vm revert mail")]
+    Revert {
+        /// VM name
+        vm: String,
     },
     /// Give a VM the latest hardware revision, with hot-plug, at its next start
     ///
@@ -102,6 +108,22 @@ pub(crate) enum Disk {
         /// New total size, such as 200G
         #[arg(long, value_parser = size::positive)]
         size: u64,
+    },
+    /// Limit the reads and writes of a VM's disk
+    #[command(
+        after_help = "Examples:\n  sanctum vm disk limit mail archive --iops 500 --bandwidth 50M"
+    )]
+    Limit {
+        /// VM name
+        vm: String,
+        /// Cluster disk name or drive number
+        disk: String,
+        /// Requests per second; 0 removes the limit
+        #[arg(long, value_name = "COUNT", required_unless_present = "bandwidth")]
+        iops: Option<u64>,
+        /// Bytes per second, such as 50M; 0 removes the limit
+        #[arg(long, value_name = "SIZE", value_parser = |text: &str| size::parse(text.trim_end_matches("/s")))]
+        bandwidth: Option<u64>,
     },
     /// Move a disk of a VM to another pool
     ///
@@ -241,6 +263,7 @@ impl Command {
                     )
                     .await?
             }
+            Self::Revert { vm } => client.revert_vm(&vm).await?,
             Self::UpgradeHardware { vm } => client.upgrade_vm_hardware(&vm).await?,
         };
         progress::report_task(context, task).await
@@ -294,6 +317,16 @@ impl Disk {
                             bandwidth,
                         },
                     )
+                    .await?
+            }
+            Self::Limit {
+                vm,
+                disk,
+                iops,
+                bandwidth,
+            } => {
+                client
+                    .limit_vm_disk(&vm, &disk, &LimitVmDisk { iops, bandwidth })
                     .await?
             }
             Self::CancelMove { vm } => client.cancel_vm_disk_move(&vm).await?,

@@ -4,14 +4,15 @@ use api::machine::{EndMachine, Ending, Then};
 use clap::Args;
 
 use super::super::role::settle::{self, Goal, Patience};
+use super::selection::Vms;
 use crate::cli::Context;
 use crate::failure::Failure;
 
 /// A machine to stop.
 #[derive(Args, Debug)]
 pub(crate) struct Stop {
-    /// VM name
-    vm: String,
+    #[command(flatten)]
+    vms: Vms,
     /// Power off immediately; unsaved data in the guest is lost
     #[arg(long = "force", alias = "now")]
     now: bool,
@@ -25,8 +26,8 @@ pub(crate) struct Stop {
 /// A machine to start anew.
 #[derive(Args, Debug)]
 pub(crate) struct Restart {
-    /// VM name
-    vm: String,
+    #[command(flatten)]
+    vms: Vms,
     /// Power off immediately; unsaved data in the guest is lost
     #[arg(long = "force", alias = "now")]
     now: bool,
@@ -36,24 +37,41 @@ pub(crate) struct Restart {
 
 impl Stop {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let (client, vm) = (&context.client, &self.vm);
-        if self.now || self.shut_down {
-            let how = EndMachine {
-                ending: ending(self.now),
-                ..EndMachine::default()
-            };
-            client.end_machine(vm, &how).await?;
-            settle::wait(context, vm, Goal::Offline, self.patience).await
-        } else {
-            client.machine(vm).await?;
-            settle::stop(context, vm, self.patience).await
-        }
+        let client = &context.client;
+        let before = match self.now || self.shut_down {
+            true => None,
+            false => Some(client.cluster().await?),
+        };
+        let request = async |vm: &str| {
+            if before.is_some() {
+                client.machine(vm).await?;
+                client.stop_role(vm).await?;
+            } else {
+                let how = EndMachine {
+                    ending: ending(self.now),
+                    ..EndMachine::default()
+                };
+                client.end_machine(vm, &how).await?;
+            }
+            Ok(())
+        };
+        let wait = async |vm: &str| match &before {
+            Some(before) => settle::stopped(context, before, vm, self.patience).await,
+            None => settle::wait(context, vm, Goal::Offline, self.patience).await,
+        };
+        self.vms.together(context, request, wait).await
     }
 }
 
 impl Restart {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let (client, vm) = (&context.client, &self.vm);
+        self.vms
+            .each(context, async |vm| self.run_one(context, vm).await)
+            .await
+    }
+
+    async fn run_one(&self, context: &Context, vm: &str) -> Result<(), Failure> {
+        let client = &context.client;
         let before = client.machine(vm).await?.epoch;
         let how = EndMachine {
             ending: ending(self.now),

@@ -103,8 +103,9 @@ fn describe_nic(card: &Card) -> String {
 /// Its number, which commands about a drive want, its disk, and how the guest reaches it.
 fn told_drive(role: &RoleText, drive: &Drive) -> String {
     let kept = match drive.reservations {
-        true => ", guest reservations",
-        false => "",
+        true => ", guest reservations".to_owned(),
+        false if drive.limits.is_unlimited() => String::new(),
+        false => format!(", {}", drive.limits),
     };
     let bus = match drive.bus {
         Bus::Optical => "CD-ROM".to_owned(),

@@ -13,6 +13,7 @@ use super::super::events::time;
 use super::super::role::Destination;
 use super::super::role::saving;
 use super::super::role::settle::{self, Goal, Patience};
+use super::selection::Vms;
 use crate::cli::Context;
 use crate::failure::Failure;
 use crate::{limits, progress, size};
@@ -20,7 +21,7 @@ use crate::{limits, progress, size};
 /// A machine to move.
 #[derive(Args, Debug)]
 pub(crate) struct Move {
-    /// VM name
+    /// VM name, several names with commas, or tag:NAME
     vm: String,
     #[command(flatten)]
     to: Destination,
@@ -52,7 +53,13 @@ enum End {
 
 impl Move {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let (client, vm) = (&context.client, &self.vm);
+        Vms::of(&self.vm)
+            .each(context, async |vm| self.run_one(context, vm).await)
+            .await
+    }
+
+    async fn run_one(&self, context: &Context, vm: &str) -> Result<(), Failure> {
+        let client = &context.client;
         let before = client.machine(vm).await?;
         if self.saved || self.shut_down {
             return self.run_ended(context, &before).await;
@@ -101,7 +108,7 @@ impl Move {
     }
 
     /// Ends it here, and has it go on, or start, there.
-    async fn run_ended(self, context: &Context, before: &MachineView) -> Result<(), Failure> {
+    async fn run_ended(&self, context: &Context, before: &MachineView) -> Result<(), Failure> {
         let ending = match self.saved {
             true => Ending::Save,
             false => Ending::ShutDown,
@@ -114,18 +121,20 @@ impl Move {
         let cluster = context.client.cluster().await?;
         let confirm = async {
             match self.saved {
-                true => saving::check(context, &cluster, Some(&self.vm), "the VM has moved").await,
+                true => {
+                    saving::check(context, &cluster, Some(&before.role), "the VM has moved").await
+                }
                 false => Ok(()),
             }
         };
-        let asked = context.client.end_machine(&self.vm, &how).await;
+        let asked = context.client.end_machine(&before.role, &how).await;
         asked.map_err(|error| refused(error, before, how.to.as_deref()))?;
         let goal = Goal::Moved {
             before: before.epoch,
         };
         settle::wait_on(
             context,
-            (&self.vm, how.to.as_deref()),
+            (&before.role, how.to.as_deref()),
             goal,
             Patience::of(self.seconds, limits::MOVE_TIME),
             confirm,

@@ -12,13 +12,14 @@ use super::create::{Reach, card};
 use super::hardware::{BootOrder, boot_order};
 use super::has::{disk_of, machine_of};
 use super::on_off;
+use super::selection::Vms;
 use crate::cli::Context;
 use crate::failure::Failure;
 
 /// A virtual machine to change.
 #[derive(Args, Debug)]
 pub(crate) struct Set {
-    /// VM name
+    /// VM name, several names with commas, or tag:NAME
     vm: String,
     #[command(flatten)]
     changes: Changes,
@@ -91,12 +92,29 @@ struct Changes {
 
 impl Set {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        Vms::of(&self.vm)
+            .each(context, async |vm| self.run_one(context, vm).await)
+            .await
+    }
+
+    async fn run_one(&self, context: &Context, vm: &str) -> Result<(), Failure> {
         let put = |role: &mut RoleText| {
-            self.changes.put(&self.vm, role)?;
+            self.changes.put(vm, role)?;
             self.place.put(role);
             Ok(())
         };
-        define::update(context, define::VM, &self.vm, put).await
+        define::update(context, define::VM, vm, put).await?;
+        if context
+            .client
+            .machine(vm)
+            .await
+            .is_ok_and(|it| it.saved.is_some())
+        {
+            eprintln!(
+                "warning: VM {vm} is saved, and resumes only with its previous hardware; `sanctum vm stop {vm} --force` discards the saved memory"
+            );
+        }
+        Ok(())
     }
 }
 
@@ -200,12 +218,8 @@ impl Changes {
         for (disk, bus) in disks.chain(optical) {
             let taken: Vec<u8> = machine.drives.iter().map(|drive| drive.number).collect();
             let number = free(&taken);
-            machine.drives.push(Drive {
-                number,
-                on: add(&mut role.resources, &format!("disk{number}"), disk),
-                bus,
-                reservations: false,
-            });
+            let on = add(&mut role.resources, &format!("disk{number}"), disk);
+            machine.drives.push(Drive::new(number, on, bus));
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use api::{Code, Problem};
 use clap::Args;
 
 use super::file;
+use super::selection::Vms;
 use crate::cli::Context;
 use crate::commands::nothing_done;
 use crate::commands::snapshot::{confirm, copy_cost};
@@ -16,7 +17,7 @@ use crate::prompt::Consent;
 /// Arguments of `vm snapshot`.
 #[derive(Args, Debug)]
 pub(crate) struct Snapshot {
-    /// VM name
+    /// VM name, several names with commas, or tag:NAME
     vm: String,
     /// Snapshot name: letters, digits, "-", "_" and "."; spaces become "-"
     #[arg(value_parser = crate::commands::snapshot::name())]
@@ -27,15 +28,21 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        Vms::of(&self.vm)
+            .each(context, async |vm| self.run_one(context, vm).await)
+            .await
+    }
+
+    async fn run_one(&self, context: &Context, vm: &str) -> Result<(), Failure> {
         let client = &context.client;
         // `vm snapshot list web`, unless a VM has the name `list`.
-        if matches!(self.vm.as_str(), "list" | "ls")
+        if matches!(vm, "list" | "ls")
             && client
                 .cluster()
                 .await?
                 .roles
                 .iter()
-                .all(|role| role.name != self.vm)
+                .all(|role| role.name != vm)
         {
             return super::backups::list_snapshots(
                 context,
@@ -45,23 +52,25 @@ impl Snapshot {
         san_config::snapshot::check_name(&self.name)
             .map_err(|why| Problem::new(Code::InvalidRequest, why))?;
         // Only the snapshots in pools can be listed. The SAN checks the name in any case.
-        let existing = client.vm_snapshots(&self.vm).await.unwrap_or_default();
+        let existing = client.vm_snapshots(vm).await.unwrap_or_default();
         if existing
             .iter()
             .any(|one| one.name == self.name && one.problem.is_none())
         {
-            let what = format!("VM {} already has a snapshot {}", self.vm, self.name);
+            let what = format!("VM {} already has a snapshot {}", vm, self.name);
             return Err(Problem::new(Code::AlreadyExists, what)
                 .next("choose another name")
                 .into());
         }
-        let estimates = client.vm_snapshot_estimate(&self.vm).await?;
+        let estimates = client.vm_snapshot_estimate(vm).await?;
         let costs: Vec<_> = estimates.iter().filter_map(copy_cost).collect();
         if !confirm(context, self.consent, &costs)? {
             return nothing_done(context);
         }
-        let new = NewVmSnapshot { name: self.name };
-        progress::report(context, client.add_vm_snapshot(&self.vm, &new)).await
+        let new = NewVmSnapshot {
+            name: self.name.clone(),
+        };
+        progress::report(context, client.add_vm_snapshot(vm, &new)).await
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum Command {
         #[arg(long)]
         undo: bool,
     },
-    /// Clone a template or a stopped VM; a clone has its own disks, UUID, MAC addresses and TPM
+    /// Clone a template, or a stopped or running VM; a clone has its own disks, UUID, MAC addresses and TPM
     #[command(
         after_help = "Examples:\n  sanctum vm clone debian web1 web2 --ssh-key id_ed25519.pub --start"
     )]
@@ -33,11 +33,23 @@ pub(crate) enum Command {
 
 #[derive(Args, Debug)]
 pub(crate) struct CloneVm {
-    /// Template or stopped VM
+    /// Template or VM
     source: String,
     /// Names of the clones
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
+    /// Number of vCPUs (default: as the source)
+    #[arg(long, value_name = "COUNT")]
+    cpus: Option<u16>,
+    /// Memory size, such as 8G (default: as the source)
+    #[arg(long, value_name = "SIZE", value_parser = user_text::size::mebibytes)]
+    memory: Option<u32>,
+    /// Enlarge the first disk to this size, such as 40G
+    #[arg(long, value_name = "SIZE", value_parser = user_text::size::positive)]
+    disk_size: Option<u64>,
+    /// Leave the cables of all NICs unplugged, so that the guest cannot conflict with its original
+    #[arg(long)]
+    disconnected: bool,
     /// Start the clones
     #[arg(long)]
     start: bool,
@@ -105,6 +117,10 @@ impl CloneVm {
             let new = NewVmClone {
                 name: name.clone(),
                 start: self.start,
+                processors: self.cpus,
+                memory: self.memory,
+                disk_size: self.disk_size,
+                disconnected: self.disconnected,
                 cloud_init: cloud_init.clone(),
             };
             let task = client.clone_vm(&self.source, &new).await?;

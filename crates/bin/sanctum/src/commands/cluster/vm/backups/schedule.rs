@@ -27,7 +27,7 @@ pub(crate) enum Command {
     Create {
         /// Schedule name
         name: String,
-        /// VM names
+        /// VM names, or tag:NAME for the VMs that have a tag at each run
         #[arg(value_name = "VM", required_unless_present = "all")]
         vms: Vec<String>,
         /// How often to run
@@ -41,7 +41,7 @@ pub(crate) enum Command {
     Set {
         /// Schedule name
         name: String,
-        /// Replace the VMs; repeat for each VM
+        /// Replace the VMs; repeat for each VM or tag:NAME
         #[arg(long = "vm", value_name = "VM")]
         vms: Vec<String>,
         /// How often to run
@@ -90,6 +90,15 @@ pub(crate) struct Options {
     /// If a snapshot does not fit, delete the VM's oldest unlocked snapshots from this schedule
     #[arg(long, value_name = "BOOL")]
     delete_when_full: Option<bool>,
+    /// Prove each VM's new backup once each hour, day, week, month or year, as `vm backup prove` does
+    #[arg(long, value_enum, value_name = "PERIOD", hide_possible_values = true)]
+    prove_every: Option<Every>,
+    /// Stop proving backups
+    #[arg(long, conflicts_with = "prove_every")]
+    no_proof: bool,
+    /// Seconds for which a proof waits for the guest agent (initially 600)
+    #[arg(long, value_name = "SECONDS")]
+    boot_timeout: Option<u32>,
     /// Neither run nor delete anything
     #[arg(long, value_name = "BOOL")]
     paused: Option<bool>,
@@ -105,6 +114,15 @@ impl Options {
             keep: self.keep.applied_to(old.keep),
             lock_days: self.lock_days.unwrap_or(old.lock_days),
             delete_when_full: self.delete_when_full.unwrap_or(old.delete_when_full),
+            prove: self
+                .prove_every
+                .map(Period::from)
+                .or(old.prove)
+                .filter(|_| !self.no_proof),
+            boot_timeout: self
+                .boot_timeout
+                .or(old.boot_timeout)
+                .filter(|_| !self.no_proof),
             paused: self.paused.unwrap_or(old.paused),
             ..old
         }
@@ -135,6 +153,8 @@ impl Command {
                     lock_days: 0,
                     delete_when_full: false,
                     paused: false,
+                    prove: None,
+                    boot_timeout: None,
                 };
                 create(context, &options.applied_to(new)).await
             }
@@ -194,6 +214,9 @@ fn row(view: &VmScheduleView) -> Vec<String> {
     vec![
         schedule.name.clone(),
         match &schedule.repository {
+            Some(repository) if schedule.prove.is_some() => {
+                format!("back up {vms} to {repository}, with proof")
+            }
             Some(repository) => format!("back up {vms} to {repository}"),
             None => format!("snapshot {vms}"),
         },

@@ -123,6 +123,9 @@ impl Import {
                 }
             }
         };
+        if self.dry_run {
+            return context.output.done(&task, &format!("VM {name} can be imported with the hardware and disks of its {DEFINITION}; nothing was created"));
+        }
         if self.start {
             return settle::wait(context, name, Goal::Online, self.timeout).await;
         }
@@ -174,7 +177,12 @@ impl Import {
                         "the hardware in {vmx} is not imported; name that file or its folder to keep it"
                     ));
                 }
-                vm_image::gather(&self.files, !self.ignore_snapshots)
+                vm_image::gather(&self.files, !self.ignore_snapshots).map(|(files, warnings)| {
+                    for warning in warnings {
+                        warn(&warning);
+                    }
+                    files
+                })
             }
         };
         let files = files.map_err(|error| Failure::usage(error.what, error.next_step))?;
@@ -328,13 +336,9 @@ impl Import {
                 format!("edit {} instead", definition.display()),
             ));
         }
-        if self.dry_run
-            || self.checksum.is_some()
-            || self.source_vm.is_some()
-            || !self.networks.is_empty()
-        {
+        if self.checksum.is_some() || self.source_vm.is_some() || !self.networks.is_empty() {
             return Err(Failure::usage(
-                "`--dry-run`, `--checksum`, `--source-vm` and `--network` do not apply to an export",
+                "`--checksum`, `--source-vm` and `--network` do not apply to an export",
                 format!("read or edit {} instead", definition.display()),
             ));
         }
@@ -367,6 +371,7 @@ impl Import {
                     files,
                     pool,
                     new_identity: self.new_identity,
+                    dry_run: self.dry_run,
                     start: self.start,
                 };
                 progress::follow(client, client.import_export(&new).await?).await
