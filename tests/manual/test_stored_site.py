@@ -51,4 +51,6 @@ def test_a_site_at_level_8_opens(site):
     assert query(node, "vm schedule list")[0]["schedule"]["prove"] == "week"
     node.check("sanctum vm restore mail copy")
     for vm in query(node, "vm list"):
-        assert (vm["tags"], vm["notes"], vm["machine"]["drives"][0]["limits"]["iops"]) == (["office"], "text", 500)
+        assert (vm["notes"], vm["machine"]["drives"][0]["limits"]["iops"]) == ("text", 500)
+        # A copy must not join the schedules of its source.
+        assert vm.get("tags") == (["office"] if vm["role"] == "mail" else None)

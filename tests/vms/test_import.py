@@ -151,6 +151,8 @@ def check_export(place):
     qemu_img("check", "-f", "qcow2", node.srv / "out/win-disk0.qcow2")
     assert "is not empty" in refused(node, "vm", "export", "win", "/srv/out")
     assert "--new-identity" in refused(node, "vm", "import", "copy", "/srv/out")
+    sanctum(node, "vm", "import", "copy", "/srv/out", "--new-identity", "--dry-run")
+    assert "copy-disk0" not in pool_disks(node)
     sanctum(node, "vm", "import", "copy", "/srv/out", "--new-identity")
     for disk in ("disk0", "disk1", "efi", "tpm"):
         assert_holds(place, f"copy-{disk}", disk_file(place, f"win-{disk}"))
@@ -239,6 +241,7 @@ def test_long_variants_of_images_and_archives(context: Context) -> None:
         check_bad_archives(node)
         add_pool(place, "tiny", "--quota=16M")
         assert "quota" in refused(node, "vm", "import", "x", "/srv/source", "--pool=tiny")
+        assert "quota" in refused(node, "vm", "import", "x", "/srv/source", "--pool=tiny", "--dry-run")
         assert not pool_disks(node, "tiny")
         assert_clean(node, disks)
 

@@ -140,6 +140,9 @@ def test_folders_archives_and_urls_give_the_current_data(context: Context) -> No
     with pooled(context) as place:
         node = place.nodes[0]
         raw, data = images.counter_disk(node.srv / "source"), images.counter_disk(node.srv / "second", 8 * MIB)
+        (node.srv / "blank.img").write_bytes(bytes(MIB))
+        assert "no boot loader" in sanctum(node, "vm", "import", "x", "/srv/blank.img", "--dry-run")
+        assert "no boot loader" not in sanctum(node, "vm", "import", "x", "/srv/source", "--dry-run")
         check_esxi(place, raw)
         check_hyper_v(place, raw, data)
         check_downloads(place, raw)
@@ -173,7 +176,8 @@ def check_chains(place, raw):
     check(place, "/srv/desktop/a.vmdk", node.srv / "expected")
     assert "import vm.qcow2 for the current state" in refused(node, "vm", "import", "x", "/srv/kvm/vm.snap1")
     shell(node.srv, "mkdir gold; cd gold; cp ../source base.img; qemu-img create -f qcow2 -b base.img -F raw web.qcow2")
-    assert "web.qcow2 is based on" in sanctum(node, "vm", "import", "x", "/srv/gold/base.img", "--dry-run").stderr
+    plan = node.run([str(node.programs / "sanctum"), "vm", "import", "x", "/srv/gold/base.img", "--dry-run"])
+    assert "web.qcow2 is based on" in plan.stderr
     check(place, "/srv/gold/base.img", raw)
 
 

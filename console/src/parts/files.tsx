@@ -58,7 +58,11 @@ function useFiles(source: Schemas["FileSource"]) {
   }
   const run = async (activity: string, work: () => Promise<void>) => {
     change({ activity, error: undefined });
-    await work().catch((error) => change({ error }));
+    await work().catch((error) => {
+      // Another user may have closed the session, so the next action opens it again.
+      if (session.current) session.current.used = 0;
+      change({ error });
+    });
     change({ activity: "" });
   };
   const list = (path: string) =>
@@ -162,7 +166,7 @@ export function FileBrowser({ source, onClose }: { source: Schemas["FileSource"]
             keyOf={({ name }) => name}
             empty="The folder is empty."
             columns={[
-              { title: "Name", by: ({ name }) => name, cell: name },
+              { title: "Name", by: ({ name }) => name, cell: (entry) => <span className="notes">{name(entry)}</span> },
               {
                 title: "Size",
                 by: ({ size }) => size ?? 0,

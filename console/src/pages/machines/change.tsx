@@ -1,6 +1,7 @@
 /** The hardware editor of a VM. */
 
 import { Alert, Grid } from "@patternfly/react-core";
+import { useState } from "react";
 import { client, type Schemas } from "../../api/client";
 import { answerOf } from "../../parts/act";
 import { FormDialog } from "../../parts/dialog";
@@ -11,7 +12,7 @@ import { completed } from "../../parts/job";
 import { Theirs } from "../../parts/theirs";
 import { type Cluster, machineOf } from "../cluster/acts";
 import { freeDisks, poolOf } from "../storage/shared";
-import { roleWith, SPECIAL, type Special, type Values, valuesOf } from "./hardware";
+import { changed, roleWith, SPECIAL, type Special, type Values, valuesOf } from "./hardware";
 import { MODELS } from "./nic";
 import { at } from "./power";
 import { isSize, SizeFields, sizeText } from "./size";
@@ -76,6 +77,7 @@ export function Change({
 }) {
   const roleIn = ({ roles }: Cluster) => roles.find((role) => role.name === name)?.role;
   const [before, pool] = [valuesOf(roleIn(cluster)), poolOf(cluster, name)];
+  const [first] = useState(before);
   const form = useForm(before);
   const { bind, change } = form;
   const isUefi = form.values.firmware !== "bios";
@@ -88,7 +90,11 @@ export function Change({
       const was = roleIn(now);
       if (!was) throw { code: "not-found", what: `VM ${name} no longer exists`, next_step: "Close this dialog." };
       return answerOf(
-        client.PUT("/api/v1/cluster/roles/{role}", { ...at(name), body: roleWith(was, values), headers }),
+        client.PUT("/api/v1/cluster/roles/{role}", {
+          ...at(name),
+          body: roleWith(was, { ...valuesOf(was), ...changed(first, values) }),
+          headers,
+        }),
       );
     },
   });
@@ -164,7 +170,7 @@ export function Change({
       <CheckField label="Clock in local time, as Windows expects" {...bind("local_time")} />
       <CheckField label="Hyper-V enlightenments" {...bind("hyperv")} />
       <CheckField label="VM generation ID" {...bind("generation_id")} />
-      <Theirs values={edit.theirs} />
+      <Theirs values={edit.theirs && changed(first, edit.theirs)} />
     </FormDialog>
   );
 }

@@ -48,6 +48,13 @@ export function valuesOf(role?: RoleText) {
 
 export type Values = ReturnType<typeof valuesOf>;
 
+/** The fields of `to` that differ from `from`. */
+export function changed(from: Values, to: object): Partial<Values> {
+  return Object.fromEntries(
+    Object.entries(to).filter(([key, value]) => JSON.stringify(value) !== JSON.stringify(from[key as keyof Values])),
+  );
+}
+
 function machineWith(vm: Machine, values: Values): Machine {
   const features = values.cpu_features.match(/[^\s,]+/g) ?? [];
   return {

@@ -35,7 +35,7 @@ pub(crate) struct Files {
     /// Search only this repository
     #[arg(long)]
     repository: Option<String>,
-    /// Close the backup or snapshot now, instead of after five idle minutes
+    /// Close the selected backup or snapshot now, instead of after five idle minutes
     #[arg(long, conflicts_with_all = ["path", "to"])]
     close: bool,
 }
@@ -166,30 +166,27 @@ impl Parts<'_> {
                 .await
                 .map(drop);
         }
-        let name = self
-            .request
-            .path
-            .rsplit(['/', '\\'])
-            .find(|part| !["", ".", ".."].contains(part));
         let (ending, form) = if first.folder {
-            (".tar", " as a tar archive")
+            (
+                ".tar",
+                " as a tar archive, to unpack with `tar --one-top-level -xf`",
+            )
         } else {
             ("", "")
         };
-        let is_folder = to.is_dir() || to.as_os_str().as_encoded_bytes().ends_with(b"/");
-        let path = if is_folder {
-            to.join(format!("{}{ending}", name.unwrap_or("files")))
-        } else {
-            to.to_owned()
-        };
-        if path.symlink_metadata().is_ok() {
-            return Err(failed(&path, std::io::ErrorKind::AlreadyExists.into()));
-        }
+        let path = destination(&self.request.path, to, ending)?;
         let file = tempfile::Builder::new()
             .prefix("incomplete-")
             .suffix(ending)
             .tempfile_in(path.with_file_name("."));
-        let mut file = file.map_err(|error| failed(&path, error))?;
+        let mut file = file.map_err(|error| {
+            failed(
+                &path,
+                std::fs::metadata(path.with_file_name("."))
+                    .err()
+                    .unwrap_or(error),
+            )
+        })?;
         let copied = self.copy(first, &mut |data| file.write_all(data)).await;
         let (bytes, read_bytes) = match copied {
             Ok(sizes) => sizes,
@@ -222,6 +219,27 @@ impl Parts<'_> {
             &sentence,
         )
     }
+}
+
+/// The new file for a download of `source` to the file or folder `to`.
+fn destination(source: &str, to: &Path, ending: &str) -> Result<PathBuf, Failure> {
+    // A backslash is part of a Linux name, unless the path is written as in Windows.
+    let source = source.trim_start_matches('/');
+    let name = source
+        .rsplit(if source.contains('/') { '/' } else { '\\' })
+        .find(|part| !["", ".", ".."].contains(part));
+    let is_folder = to.is_dir() || to.as_os_str().as_encoded_bytes().ends_with(b"/");
+    let path = if is_folder {
+        to.join(format!("{}{ending}", name.unwrap_or("files")))
+    } else {
+        to.to_owned()
+    };
+    if path.symlink_metadata().is_ok() {
+        return Err(problem!(Refused, "{} already exists", path.display())
+            .next("choose another name with --to; files are never overwritten")
+            .into());
+    }
+    Ok(path)
 }
 
 fn row(entry: &FileEntry) -> Vec<String> {

@@ -80,6 +80,9 @@ fn a_machine_is_changed_without_undoing_what_others_change() {
         if what == "GET /cluster" {
             return (200, crate::cluster::view(&role(1024)));
         }
+        if what == "GET /cluster/machines/mail" {
+            return (200, machine(&json!({})));
+        }
         assert!(what.starts_with("PUT /cluster/roles/mail"), "{what}");
         tries += 1;
         if tries == 1 {
@@ -102,7 +105,11 @@ fn a_machine_is_changed_without_undoing_what_others_change() {
         .ok();
     assert!(done.out.contains("sanctum vm restart mail"), "{done:?}");
     let asked = fake.asked();
-    assert_eq!(asked.len(), 4, "looked at, refused, looked at, changed");
+    assert_eq!(
+        asked.len(),
+        5,
+        "read, refused, read, changed, checked for saved memory"
+    );
     let machine = &asked[3].1["resources"]["machine"]["kind"]["machine"];
     assert_eq!(
         (&machine["memory"], &machine["processors"]),

@@ -192,6 +192,10 @@ impl Reader {
                 match problem.what.ends_with("No such file or directory")
                     || problem.what.ends_with("Not a directory")
                 {
+                    true if String::from_utf8_lossy(path).contains(char::REPLACEMENT_CHARACTER) => {
+                        problem!(NotFound, "the name is not UTF-8")
+                            .next("download the folder above it")
+                    }
                     true => problem!(NotFound, "no such file or folder")
                         .next("list the folder above it"),
                     false => problem,

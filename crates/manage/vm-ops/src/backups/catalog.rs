@@ -182,20 +182,20 @@ pub(crate) fn has_id(backup: &VmBackup, id: &str) -> bool {
 /// The backup with this ID, or the newest backup of the VM with this name.
 pub(crate) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBackup, T)> {
     let by_id = all.iter().any(|(backup, _)| has_id(backup, wanted));
-    // An earlier name counts only if no VM with backups has that name now.
-    let is_current = all.iter().any(|(backup, _)| backup.name() == wanted);
+    let renamed = all
+        .iter()
+        .filter(|(backup, _)| backup.vm == wanted)
+        .find_map(|(backup, _)| backup.renamed_to.clone());
     all.retain(|(backup, _)| {
         if by_id {
             has_id(backup, wanted)
-        } else if is_current {
-            backup.name() == wanted
         } else {
-            backup.vm == wanted
+            backup.name() == wanted
         }
     });
-    let (newest, place) = all.pop().ok_or_else(|| {
+    let (newest, place) = all.pop().ok_or_else(|| { if let Some(name) = renamed { return problem!(NotFound, "the VM that was backed up as {wanted} is now named {name}").next("give that name, or a backup ID from `sanctum vm backup list`"); }
         problem!(NotFound, "no VM backup matches {wanted}").next(format!(
-            "see `sanctum vm backup list`; an ID needs at least {ID_DIGITS_MIN} digits. For the backups of another cluster, run \
+            "see `sanctum vm backup list`, or make one with `sanctum vm backup run`; an ID needs at least {ID_DIGITS_MIN} digits. For the backups of another cluster, run \
              `sanctum pool set POOL --other-clusters true` on the SAN"
         ))
     })?;

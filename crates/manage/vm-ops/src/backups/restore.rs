@@ -154,12 +154,14 @@ pub(crate) async fn locate(node: &Node, request: &RestoreVm) -> Result<Found> {
         return Err(catalog::not_granted(pool, None));
     }
     let all = catalog::list(node, &repositories).await;
-    let all = all.map_err(|it| it.detail("to search only another repository, use --repository"))?;
+    let mut all =
+        all.map_err(|it| it.detail("to search only another repository, use --repository"))?;
     if let Some(pool) = pool
         && !all.iter().any(|it| catalog::has_id(&it.0, &request.backup))
     {
         skipped = check_other_pools(node, pool, request, &all).await?;
     }
+    let namesake = prefer_existing_vm(node, &mut all, &request.backup);
     let found = catalog::find(all, &request.backup);
     let mut doubts = Vec::from_iter(skipped.iter().map(|it| format!("not searched: {it}")));
     match (&found, latest::of(node, &request.backup)) {
@@ -178,12 +180,32 @@ pub(crate) async fn locate(node: &Node, request: &RestoreVm) -> Result<Found> {
     let warnings = doubts
         .iter()
         .map(|it| format!("a newer backup may exist; {it}"))
+        .chain(namesake)
         .collect();
     Ok(Found {
         backup,
         places,
         warnings,
     })
+}
+
+/// If the VM that has `name` now also has the newest backup under it, removes those of earlier VMs. Returns a warning if
+/// there are any.
+fn prefer_existing_vm(node: &Node, all: &mut Vec<catalog::Located>, name: &str) -> Option<String> {
+    let uuid = look(node, |state| {
+        Some(state.roles.get(name)?.role.machine()?.identity.clone())
+    })?;
+    let is_other = |it: &VmBackup| it.name() == name && it.uuid != uuid;
+    if is_other(&all.iter().rfind(|it| it.0.name() == name)?.0) {
+        return Some(format!(
+            "the backup is of another VM that was named {name}, not of the existing one"
+        ));
+    }
+    let (other, _) = all.extract_if(.., |it| is_other(&it.0)).last()?;
+    Some(format!(
+        "another VM was also named {name}; its newest backup is {}",
+        other.short_id()
+    ))
 }
 
 /// Refuses if `pool`, which reads the backups `own`, lacks the requested one. Returns what could not be searched.
@@ -203,7 +225,7 @@ async fn check_other_pools(
             Vec::new()
         });
     let is_wanted =
-        |it: &VmBackup| it.is_of(&request.backup) || catalog::has_id(it, &request.backup);
+        |it: &VmBackup| it.name() == request.backup || catalog::has_id(it, &request.backup);
     let newest = own
         .iter()
         .rfind(|it| is_wanted(&it.0))

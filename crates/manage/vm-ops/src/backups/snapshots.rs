@@ -119,7 +119,7 @@ impl Snapshot {
                     "has the data from before an unfinished rollback".to_owned()
                 }
                 _ if info.in_use => {
-                    "is in use by a task, an export or a file restore on the SAN".to_owned()
+                    "is in use by a task, an export or a file restore on the SAN (`sanctum vm files VM --snapshot NAME --close` ends a file restore)".to_owned()
                 }
                 _ => continue,
             };

@@ -63,8 +63,13 @@ impl Vm {
         let Some((standing, at)) =
             standing.and_then(|it| Some((it, it.at.as_ref().filter(|at| at.order == Order::Run)?)))
         else {
+            let is_stopped = state.roles.get(name).is_none_or(|it| it.at.is_none());
             return refused(
-                "it is not running, or is busy",
+                if is_stopped {
+                    "it is not running"
+                } else {
+                    "it is starting, stopping or being changed"
+                },
                 format!("check `sanctum vm show {name}`"),
             );
         };
@@ -74,11 +79,10 @@ impl Vm {
                 format!("restart it, or discard them with `sanctum vm revert {name}`"),
             );
         }
+        let size = (u64::from(self.machine.memory) * 11).div_ceil(10);
         if let Some(disk) = standing.role.memory_disk()
-            && database::volume_of(state, disk)
-                .is_ok_and(|it| it.size >> 20 < u64::from(self.machine.memory) * 11 / 10)
+            && database::volume_of(state, disk).is_ok_and(|it| it.size >> 20 < size)
         {
-            let size = self.machine.state_disk_bytes() >> 20;
             return refused(
                 "its state disk is too small",
                 format!(

@@ -55,7 +55,9 @@ pub async fn label(ops: VmOps, by: By, vm: String, body: LabelVm) -> Result<Task
             labels
                 .tags
                 .retain(|own| body.remove_tags.iter().all(|typed| tag(typed) != *own));
-            labels.tags.extend(body.add_tags.iter().map(tag));
+            labels
+                .tags
+                .extend(body.add_tags.iter().map(tag).filter(|it| !it.is_empty()));
             let tags = Vec::from_iter(labels.tags.iter().cloned()).join(", ");
             let command = Box::new(VmCommand::Label(labels).on(&vm));
             match goal::complete(&node, Command::Given { changes, command }, &running).await {

@@ -64,6 +64,18 @@ async fn a_renamed_vm_keeps_its_snapshots_backups_and_schedules() {
     run(&ops, lifecycle::create(ops.clone(), by(), vm))
         .await
         .unwrap();
+    let restore = backups::restore_vm(
+        ops.clone(),
+        by(),
+        body(json!({"backup": "mail", "pool": "main"})),
+    );
+    assert!(
+        run(&ops, restore)
+            .await
+            .unwrap_err()
+            .what
+            .contains("is now named post")
+    );
     run(
         &ops,
         backups::back_up(ops.clone(), by(), "mail".into(), body(json!({}))),
@@ -96,6 +108,48 @@ async fn a_renamed_vm_keeps_its_snapshots_backups_and_schedules() {
             .what
             .contains("not stopped")
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_name_selects_the_existing_vm_once_it_has_a_backup() {
+    let (ops, site) = site().await;
+    run(&ops, lifecycle::destroy(ops.clone(), by(), "mail".into()))
+        .await
+        .unwrap();
+    let vm = new_vm("mail", json!({"pool": "main", "new_disks": [MIB]}));
+    run(&ops, lifecycle::create(ops.clone(), by(), vm))
+        .await
+        .unwrap();
+    for (data, warning) in [
+        ("old", "not of the existing one"),
+        ("blank", "also named mail"),
+    ] {
+        let request = json!({"backup": "mail", "name": data, "pool": "main", "new_identity": true});
+        run(&ops, backups::restore_vm(ops.clone(), by(), body(request)))
+            .await
+            .unwrap();
+        assert!(
+            ops.tasks
+                .list()
+                .pop()
+                .unwrap()
+                .warnings
+                .concat()
+                .contains(warning)
+        );
+        let volumes = site.san.lock().volumes.clone();
+        assert!(
+            volumes
+                .values()
+                .any(|it| it.label == format!("{data}-disk0") && it.data == data)
+        );
+        run(
+            &ops,
+            backups::back_up(ops.clone(), by(), "mail".into(), body(json!({}))),
+        )
+        .await
+        .unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -25,7 +25,7 @@ pub(crate) enum Command {
     Notes {
         /// VM name
         vm: String,
-        /// New notes; '' removes them
+        /// New notes; '' removes them. Put -- before text that starts with a hyphen
         text: Option<String>,
         /// Read the new notes from this file; `-` is standard input
         #[arg(long, conflicts_with = "text")]

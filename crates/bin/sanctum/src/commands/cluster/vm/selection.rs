@@ -59,10 +59,12 @@ impl Vms {
                 Err(failure) if failure.problem.code == api::Code::Cancelled => {
                     return Err(failure);
                 }
-                Err(Failure { problem, .. }) => failures.push(format!(
-                    "{vm}: {}",
-                    [vec![problem.what], problem.details].concat().join("; ")
-                )),
+                Err(Failure { problem, .. }) => {
+                    let mut parts =
+                        [vec![problem.what], problem.details, vec![problem.next_step]].concat();
+                    parts.retain(|part| !part.is_empty());
+                    failures.push(format!("{vm}: {}", parts.join("; ")));
+                }
             }
         }
         if failures.is_empty() {
@@ -78,7 +80,7 @@ impl Vms {
             failures
                 .into_iter()
                 .fold(problem, api::Problem::detail)
-                .next("repeat it for those VMs"),
+                .next("fix the causes, and repeat it for those VMs"),
         ))
     }
 

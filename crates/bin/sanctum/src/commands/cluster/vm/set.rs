@@ -98,20 +98,27 @@ impl Set {
     }
 
     async fn run_one(&self, context: &Context, vm: &str) -> Result<(), Failure> {
+        let replaced = std::sync::OnceLock::new();
         let put = |role: &mut RoleText| {
+            let before = machine_of(role).cloned();
             self.changes.put(vm, role)?;
+            if let Some(before) = before.filter(|it| machine_of(role) != Some(it)) {
+                let _ = replaced.set((before.processors, before.memory));
+            }
             self.place.put(role);
             Ok(())
         };
+
         define::update(context, define::VM, vm, put).await?;
-        if context
-            .client
-            .machine(vm)
-            .await
-            .is_ok_and(|it| it.saved.is_some())
+        if let Some((cpus, memory)) = replaced.get()
+            && context
+                .client
+                .machine(vm)
+                .await
+                .is_ok_and(|it| it.saved.is_some())
         {
             eprintln!(
-                "warning: VM {vm} is saved, and resumes only with its previous hardware; `sanctum vm stop {vm} --force` discards the saved memory"
+                "warning: VM {vm} is saved, and resumes only with the hardware that it was saved with. Before this command, it had `--cpus {cpus} --memory {memory}M`"
             );
         }
         Ok(())

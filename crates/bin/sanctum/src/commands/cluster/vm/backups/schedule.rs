@@ -28,7 +28,11 @@ pub(crate) enum Command {
         /// Schedule name
         name: String,
         /// VM names, or tag:NAME for the VMs that have a tag at each run
-        #[arg(value_name = "VM", required_unless_present = "all")]
+        #[arg(
+            value_name = "VM",
+            value_delimiter = ',',
+            required_unless_present = "all"
+        )]
         vms: Vec<String>,
         /// How often to run
         #[arg(long, value_enum, value_name = "PERIOD")]
@@ -42,7 +46,7 @@ pub(crate) enum Command {
         /// Schedule name
         name: String,
         /// Replace the VMs; repeat for each VM or tag:NAME
-        #[arg(long = "vm", value_name = "VM")]
+        #[arg(long = "vm", value_name = "VM", value_delimiter = ',')]
         vms: Vec<String>,
         /// How often to run
         #[arg(long, value_enum, value_name = "PERIOD")]
