@@ -93,7 +93,11 @@ mod tests {
             "sanctum-backup",
             "vm-image",
         ];
-        for name in unoptimized {
+        // These crates have only configuration and status types.
+        for name in unoptimized
+            .into_iter()
+            .filter(|name| !name.ends_with("-config"))
+        {
             let is_in = |folder| root.join(folder).join(&name).exists();
             assert!(
                 !is_in("crates/san") && !is_in("crates/branch") && !others.contains(&name.as_str()),
