@@ -5,10 +5,10 @@ import tarfile
 
 import pytest
 
+from guest import appliance
 from harness import wait
 from manual import pages
 from manual.test_cluster import owner
-from guest import appliance
 from vms import file_systems, images, sources
 from vms.secure_boot import provide_template
 

@@ -72,6 +72,8 @@ def test_a_running_vm_is_limited_cloned_saved_and_renamed(context):
         vm(place, "rollback", "post", "one", "--yes")
         assert hardware(node, "post")["memory-on"]
         assert {one["state"] for one in ask(node, "vm", "list")} == {"offline"}
+        vm(place, "template", "copy")
+        vm(place, "start", "tag:office")
 
 
 def use_screen(window, disk):

@@ -16,6 +16,7 @@ from snapshots.site import mount
 from unattended.test_host_backup import with_passphrase
 from vms.protection import SMALL, failing, grant_repository, read, write
 from vms.site import BRIDGE, add_pool, disk_file, refused
+from vms.test_import import request
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -153,6 +154,10 @@ def test_the_backups_of_another_cluster_need_a_grant(context):
     assert "--other-clusters" in refused(other, "vm", "restore", "mail")
     sanctum(place.san, "pool", "set", "other", "--other-clusters=true")
     assert ask(other, "vm", "backup", "list") == ask(node, "vm", "backup", "list")
+    session = request(other, "POST", "/file-sessions", {"vm": "mail"})["id"]
+    sanctum(place.san, "pool", "set", "other", "--other-clusters=false")
+    listing = {"id": "1", "path": "/", "download": False, "part": 0}
+    assert "was closed" in request(other, "POST", f"/file-sessions/{session}/read", listing)["what"]
 
 
 def test_a_restored_cluster_does_not_start_a_vm_on_the_old_copy_of_its_disk(context):

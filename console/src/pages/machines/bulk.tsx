@@ -47,8 +47,10 @@ export function Bulk({ vms, onClose }: { vms: Schemas["MachineView"][]; onClose:
   const { values, bind } = useForm({ action: "Start", text: "", words: [] as string[] });
   const [current, setCurrent] = useState("");
   const action = ACTIONS[values.action];
+  const needsPower = action?.isRequest || values.action === "Save";
   const names = vms
     .filter(({ role, tags }) => values.words.includes(role) || tags?.some((tag) => values.words.includes(`tag:${tag}`)))
+    .filter(({ role, machine }) => !(machine.template && needsPower) || values.words.includes(role))
     .map(({ role }) => role);
   const run = async () => {
     const failures = new Map<string, string>();

@@ -29,7 +29,7 @@ pub(crate) struct Sessions(Mutex<Vec<Arc<Session>>>);
 
 pub(crate) struct Session {
     id: String,
-    /// The ID of the pool whose cluster opened it. Empty for the SAN's administrators.
+    /// Identifies the pool and cluster that opened it. Empty for the SAN's administrators.
     owner: String,
     source: Source,
     activity: Arc<Activity>,

@@ -10,6 +10,7 @@ pub(crate) mod health;
 pub(crate) mod latest;
 mod limits;
 
+pub(crate) mod names;
 pub(crate) mod proof;
 pub(crate) mod restore;
 pub(crate) mod rollback;

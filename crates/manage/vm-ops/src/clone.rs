@@ -39,6 +39,7 @@ pub(crate) async fn clone_vm(
         Lock::Shared(source.to_owned())
     };
     let operation = Operation::begin(node, &what, lock).await?;
+    let epoch = operation.epoch();
     let snapshot = is_running.then(|| snapshot_name(operation.id()));
     let (draft, mut notes) = draft(
         node,
@@ -60,6 +61,10 @@ pub(crate) async fn clone_vm(
         Box::pin(draft.create_in(operation, node, running)).await
     };
     let created = Box::pin(copy).await;
+    if created.is_err() && snapshot.is_some() {
+        // The SAN reads the snapshot until the unfinished copies are deleted.
+        crate::cleanup::clean_up(node, epoch).await;
+    }
     if let Some(name) = &snapshot
         && let Err(problem) = delete_snapshots(node, source, Some(name)).await
     {

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(15);
 /// How long the creation of disks waits for a SAN that has stopped responding.
 pub(crate) const SAN_WAIT: Duration = Duration::from_secs(30);
+/// How long `vm save` waits for a cluster that has no leader.
+pub(crate) const SAVE_LEADER_WAIT: Duration = Duration::from_secs(60);
 /// Pause before a request is repeated.
 pub(crate) const RETRY: Duration = Duration::from_millis(200);
 /// How long a task waits for the deletion of its discarded disks. The leader continues afterwards.

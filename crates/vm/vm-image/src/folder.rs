@@ -358,6 +358,7 @@ impl Folder {
 
 /// Whether an overlay is named like a snapshot of its base. libvirt replaces the extension with the snapshot's name.
 fn is_snapshot_name(base: &str, overlay: &str) -> bool {
-    Path::new(base).file_stem() == Path::new(overlay).file_stem()
-        || overlay.to_lowercase().contains("snap")
+    let stem = base.split('.').next().unwrap_or(base).to_lowercase();
+    let overlay = overlay.to_lowercase();
+    overlay.starts_with(&stem) || overlay.contains("snap") || overlay.contains("overlay")
 }

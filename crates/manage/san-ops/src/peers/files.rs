@@ -25,10 +25,18 @@ pub async fn serve(ops: SanOps, cluster: String, call: SignedCall) -> Encoded {
 }
 
 impl Access {
+    /// A pool loses its sessions when its access to the backups of other clusters changes, or it gets another cluster.
+    fn session_owner(&self) -> String {
+        format!(
+            "{} {} {}",
+            self.pool.id, self.cluster, self.pool.other_clusters
+        )
+    }
+
     fn open_files(&self, source: Source) -> Result<String> {
         self.ops
             .files
-            .open(&self.ops, &self.ops.backups, &self.pool.id, source)
+            .open(&self.ops, &self.ops.backups, &self.session_owner(), source)
     }
 }
 
@@ -57,7 +65,7 @@ impl Files for Access {
     }
 
     async fn read(&self, session: String, request: FileRequest) -> Result<FilePart> {
-        let session = self.ops.files.find(&self.pool.id, &session)?;
+        let session = self.ops.files.find(&self.session_owner(), &session)?;
         if let Source::Backup(repository, _) = session.source() {
             check_granted(&self.pool, repository)?;
         }
@@ -65,6 +73,10 @@ impl Files for Access {
     }
 
     async fn close(&self, session: String) -> Result<()> {
-        self.ops.files.find(&self.pool.id, &session)?.close().await
+        self.ops
+            .files
+            .find(&self.session_owner(), &session)?
+            .close()
+            .await
     }
 }

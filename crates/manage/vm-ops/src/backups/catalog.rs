@@ -182,18 +182,15 @@ pub(crate) fn has_id(backup: &VmBackup, id: &str) -> bool {
 /// The backup with this ID, or the newest backup of the VM with this name.
 pub(crate) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBackup, T)> {
     let by_id = all.iter().any(|(backup, _)| has_id(backup, wanted));
-    let renamed = all
-        .iter()
-        .filter(|(backup, _)| backup.vm == wanted)
-        .find_map(|(backup, _)| backup.renamed_to.clone());
+
     all.retain(|(backup, _)| {
         if by_id {
             has_id(backup, wanted)
         } else {
-            backup.name() == wanted
+            backup.is_of(wanted)
         }
     });
-    let (newest, place) = all.pop().ok_or_else(|| { if let Some(name) = renamed { return problem!(NotFound, "the VM that was backed up as {wanted} is now named {name}").next("give that name, or a backup ID from `sanctum vm backup list`"); }
+    let (newest, place) = all.pop().ok_or_else(|| {
         problem!(NotFound, "no VM backup matches {wanted}").next(format!(
             "see `sanctum vm backup list`, or make one with `sanctum vm backup run`; an ID needs at least {ID_DIGITS_MIN} digits. For the backups of another cluster, run \
              `sanctum pool set POOL --other-clusters true` on the SAN"
@@ -214,7 +211,18 @@ pub(crate) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBa
     } else {
         return Ok((newest, place));
     };
-    Err(Problem::new(Code::InvalidRequest, why)
+    let backups = all.iter().map(|it| &it.0).chain([&newest]);
+    let by_vm = BTreeMap::from_iter(backups.map(|it| ((&it.cluster, &it.uuid), it)));
+    let choices = by_vm.values().map(|it| {
+        format!(
+            "the VM with UUID {} has backup {} from {:.0}",
+            it.uuid,
+            it.short_id(),
+            it.created
+        )
+    });
+    Err(choices
+        .fold(Problem::new(Code::InvalidRequest, why), Problem::detail)
         .next("give a backup ID from `sanctum vm backup list`"))
 }
 

@@ -13,9 +13,11 @@ use cluster::guest::Ask;
 use cluster::inventory::VmCommand;
 use cluster::model::{Priority, Wish};
 use cluster::pool::Lock;
+use jiff::Timestamp;
 use tasks::Running;
 use tokio::time::{Instant, sleep};
 
+use super::schedules::{self, RUNS, Runs};
 use super::{limits, restore};
 use crate::cleanup::{delete_discarded, delete_temporary_vms, discard_abandoned};
 use crate::create::Draft;
@@ -38,7 +40,7 @@ pub(crate) fn boot_time(seconds: Option<u32>) -> Result<Duration> {
 }
 
 /// The new backups that a run of a schedule has to prove. The VM that has waited longest comes first.
-pub(super) fn due<T>(
+pub(super) async fn due<T>(
     node: &Node,
     schedule: &VmSchedule,
     mut made: Vec<(T, VmBackup)>,
@@ -53,6 +55,24 @@ pub(super) fn due<T>(
     } else {
         0
     };
+    let is_recent = |then: Timestamp, now: Timestamp| {
+        u64::try_from(now.as_second() - then.as_second()).is_ok_and(|age| age < valid)
+    };
+    // Backups expire only after the schedule's own proof, so other proofs must not take its place.
+    let proved = schedules::read::<Runs>(node, RUNS)
+        .ok()
+        .and_then(|(_, runs)| runs.get(&schedule.name)?.proved);
+    let are_all_due = !proved.is_some_and(|then| is_recent(then, node.now()));
+    if are_all_due && valid > 0 && !made.is_empty() {
+        let note = |runs: &mut Runs| {
+            if let Some(run) = runs.get_mut(&schedule.name) {
+                run.proved = Some(node.now());
+            }
+            Ok(())
+        };
+        // If this fails, the next run proves all backups again.
+        let _ = schedules::update(node, RUNS, &note).await;
+    }
     let all = results::all(node).unwrap_or_default();
     let last = |new: &VmBackup| {
         let own = all
@@ -62,9 +82,7 @@ pub(super) fn due<T>(
     };
     made.retain(|(_, new)| {
         let passed = last(new).filter(|it| it.problem.is_none());
-        let age = passed
-            .and_then(|it| u64::try_from(new.created.as_second() - it.created.as_second()).ok());
-        age.is_none_or(|age| age >= valid)
+        are_all_due || !passed.is_some_and(|it| is_recent(it.created, new.created))
     });
     made.sort_by_cached_key(|(_, new)| last(new).map(|it| it.time));
     made

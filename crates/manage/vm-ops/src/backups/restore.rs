@@ -15,6 +15,7 @@ use tasks::Running;
 
 use super::definition::{Definition, drop_missing_needs, is_iso};
 use super::limits::LATEST_SLACK;
+use super::names::{self, Namesakes};
 use super::{catalog, latest};
 use crate::create::{Draft, copy_warning};
 use crate::{Node, Operation, San, database, look};
@@ -63,7 +64,7 @@ pub(super) async fn definition(
 /// Returns a description of the result.
 pub(crate) async fn run(node: &Node, request: RestoreVm, running: &Running) -> Result<String> {
     running.step("reading the backup");
-    let found = locate(node, &request).await?;
+    let found = locate(node, &request, Namesakes::Refuse).await?;
     let san = found.san(node);
     let Found {
         backup,
@@ -143,7 +144,11 @@ fn free_name(state: &State, vm: &str) -> String {
 }
 
 #[boxed::future]
-pub(crate) async fn locate(node: &Node, request: &RestoreVm) -> Result<Found> {
+pub(crate) async fn locate(
+    node: &Node,
+    request: &RestoreVm,
+    namesakes: Namesakes,
+) -> Result<Found> {
     let pool = request.pool.as_deref();
     if pool.is_some() {
         database::choose(node, pool)?;
@@ -161,7 +166,9 @@ pub(crate) async fn locate(node: &Node, request: &RestoreVm) -> Result<Found> {
     {
         skipped = check_other_pools(node, pool, request, &all).await?;
     }
-    let namesake = prefer_existing_vm(node, &mut all, &request.backup);
+    let notes = look(node, |state| {
+        names::narrow(state, &mut all, &request.backup, namesakes)
+    });
     let found = catalog::find(all, &request.backup);
     let mut doubts = Vec::from_iter(skipped.iter().map(|it| format!("not searched: {it}")));
     match (&found, latest::of(node, &request.backup)) {
@@ -180,32 +187,13 @@ pub(crate) async fn locate(node: &Node, request: &RestoreVm) -> Result<Found> {
     let warnings = doubts
         .iter()
         .map(|it| format!("a newer backup may exist; {it}"))
-        .chain(namesake)
+        .chain(notes)
         .collect();
     Ok(Found {
         backup,
         places,
         warnings,
     })
-}
-
-/// If the VM that has `name` now also has the newest backup under it, removes those of earlier VMs. Returns a warning if
-/// there are any.
-fn prefer_existing_vm(node: &Node, all: &mut Vec<catalog::Located>, name: &str) -> Option<String> {
-    let uuid = look(node, |state| {
-        Some(state.roles.get(name)?.role.machine()?.identity.clone())
-    })?;
-    let is_other = |it: &VmBackup| it.name() == name && it.uuid != uuid;
-    if is_other(&all.iter().rfind(|it| it.0.name() == name)?.0) {
-        return Some(format!(
-            "the backup is of another VM that was named {name}, not of the existing one"
-        ));
-    }
-    let (other, _) = all.extract_if(.., |it| is_other(&it.0)).last()?;
-    Some(format!(
-        "another VM was also named {name}; its newest backup is {}",
-        other.short_id()
-    ))
 }
 
 /// Refuses if `pool`, which reads the backups `own`, lacks the requested one. Returns what could not be searched.
@@ -225,7 +213,7 @@ async fn check_other_pools(
             Vec::new()
         });
     let is_wanted =
-        |it: &VmBackup| it.name() == request.backup || catalog::has_id(it, &request.backup);
+        |it: &VmBackup| it.is_of(&request.backup) || catalog::has_id(it, &request.backup);
     let newest = own
         .iter()
         .rfind(|it| is_wanted(&it.0))

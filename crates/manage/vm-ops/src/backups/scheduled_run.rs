@@ -146,7 +146,7 @@ async fn prove_and_expire(
     running: &Running,
 ) -> Result<Vec<String>> {
     let (mut failures, mut by_san) = (Vec::new(), BTreeMap::new());
-    let (start, made) = (node.now(), proof::due(node, schedule, made));
+    let (start, made) = (node.now(), proof::due(node, schedule, made).await);
     let count = made.len();
     for (index, (remote, backup)) in made.into_iter().enumerate() {
         if schedule.prove.is_some() {

@@ -38,6 +38,9 @@ pub(super) struct Run {
     pub(super) last_success: Option<Timestamp>,
     pub(super) problem: Option<String>,
     pub(super) retry: Option<Retry>,
+    /// When a run last began to prove all its backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) proved: Option<Timestamp>,
 }
 
 /// A further run for the VMs that failed.

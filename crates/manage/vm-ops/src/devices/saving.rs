@@ -149,10 +149,19 @@ impl Vm {
             )
             .next("check `sanctum cluster events`")))
         };
+        let mut answered = tokio::time::Instant::now();
         loop {
-            self.node.catch_up().await.map_err(|it| {
-                it.context(&format!("the result of saving VM {name} is not known"))
-            })?;
+            if let Err(problem) = self.node.catch_up().await {
+                // A long save can outlast the cluster's leader.
+                if answered.elapsed() > limits::SAVE_LEADER_WAIT {
+                    return Err(
+                        problem.context(&format!("the result of saving VM {name} is not known"))
+                    );
+                }
+                sleep(limits::RETRY).await;
+                continue;
+            }
+            answered = tokio::time::Instant::now();
             match look(&self.node, outcome) {
                 Some(result) => return result,
                 None => sleep(limits::RETRY).await,

@@ -14,6 +14,7 @@ use changes::{By, Names};
 use peer_api::snapshots::GroupSnapshot;
 use tasks::NewTask;
 
+use crate::backups::names::Namesakes;
 use crate::backups::{
     backup, catalog, proof, restore, rollback, scheduled_run, scheduler, schedules, snapshots,
 };
@@ -227,6 +228,7 @@ pub async fn prove(ops: VmOps, by: By, request: ProveBackup) -> Result<Task> {
             pool,
             ..RestoreVm::default()
         },
+        Namesakes::PreferExisting,
     )
     .await?;
     let task = task_on(

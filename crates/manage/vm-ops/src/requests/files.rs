@@ -7,6 +7,7 @@ use peer_api::backups::PoolHost;
 use peer_api::files::Files;
 use tokio::time::{Instant, sleep};
 
+use crate::backups::names::Namesakes;
 use crate::backups::{restore, snapshots};
 use crate::{Node, San, VmOps, database, limits};
 
@@ -68,7 +69,7 @@ async fn open_backup(node: &Node, vm: &str, wanted: &FileSource) -> Result<(San,
         repository: wanted.repository.clone(),
         ..RestoreVm::default()
     };
-    let found = restore::locate(node, &request).await?;
+    let found = restore::locate(node, &request, Namesakes::PreferExisting).await?;
     let (backup, san) = (&found.backup, found.san(node));
     if wanted.backup.is_some() && !backup.is_of(vm) {
         return Err(problem!(

@@ -29,6 +29,13 @@ fn rename(ops: &VmOps, from: &str, to: &str) -> Started {
     inventory::rename(ops.clone(), by(), from.into(), body(json!({"name": to})))
 }
 
+/// Restores the backup that the name `mail` selects, and returns the warnings.
+async fn restore(ops: &VmOps, name: &str) -> Result<String> {
+    let request = json!({"backup": "mail", "name": name, "pool": "main", "new_identity": true});
+    run(ops, backups::restore_vm(ops.clone(), by(), body(request))).await?;
+    Ok(ops.tasks.list().pop().unwrap().warnings.concat())
+}
+
 #[test]
 fn rename_a_vm() {
     Operation::of(|ops| rename(&ops, "mail", "post")).check();
@@ -64,16 +71,10 @@ async fn a_renamed_vm_keeps_its_snapshots_backups_and_schedules() {
     run(&ops, lifecycle::create(ops.clone(), by(), vm))
         .await
         .unwrap();
-    let restore = backups::restore_vm(
-        ops.clone(),
-        by(),
-        body(json!({"backup": "mail", "pool": "main"})),
-    );
     assert!(
-        run(&ops, restore)
+        restore(&ops, "early")
             .await
-            .unwrap_err()
-            .what
+            .unwrap()
             .contains("is now named post")
     );
     run(
@@ -111,8 +112,8 @@ async fn a_renamed_vm_keeps_its_snapshots_backups_and_schedules() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reused_name_selects_the_existing_vm_once_it_has_a_backup() {
-    let (ops, site) = site().await;
+async fn a_reused_name_does_not_restore_an_empty_replacement() {
+    let (ops, _site) = site().await;
     run(&ops, lifecycle::destroy(ops.clone(), by(), "mail".into()))
         .await
         .unwrap();
@@ -120,36 +121,61 @@ async fn a_reused_name_selects_the_existing_vm_once_it_has_a_backup() {
     run(&ops, lifecycle::create(ops.clone(), by(), vm))
         .await
         .unwrap();
-    for (data, warning) in [
-        ("old", "not of the existing one"),
-        ("blank", "also named mail"),
-    ] {
-        let request = json!({"backup": "mail", "name": data, "pool": "main", "new_identity": true});
-        run(&ops, backups::restore_vm(ops.clone(), by(), body(request)))
+    assert!(
+        restore(&ops, "first")
             .await
-            .unwrap();
-        assert!(
-            ops.tasks
-                .list()
-                .pop()
-                .unwrap()
-                .warnings
-                .concat()
-                .contains(warning)
-        );
-        let volumes = site.san.lock().volumes.clone();
-        assert!(
-            volumes
-                .values()
-                .any(|it| it.label == format!("{data}-disk0") && it.data == data)
-        );
-        run(
-            &ops,
-            backups::back_up(ops.clone(), by(), "mail".into(), body(json!({}))),
-        )
+            .unwrap()
+            .contains("not of the existing one")
+    );
+    run(
+        &ops,
+        backups::back_up(ops.clone(), by(), "mail".into(), body(json!({}))),
+    )
+    .await
+    .unwrap();
+    assert!(
+        restore(&ops, "second")
+            .await
+            .unwrap_err()
+            .what
+            .contains("several VMs")
+    );
+    run(
+        &ops,
+        backups::prove(ops.clone(), by(), body(json!({"backup": "mail"}))),
+    )
+    .await
+    .unwrap();
+    assert!(
+        ops.tasks
+            .list()
+            .pop()
+            .unwrap()
+            .warnings
+            .concat()
+            .contains("also named mail")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_earlier_name_of_a_deleted_vm_points_to_its_newer_backup() {
+    let (ops, _site) = site().await;
+    run(&ops, rename(&ops, "mail", "post")).await.unwrap();
+    run(
+        &ops,
+        backups::back_up(ops.clone(), by(), "post".into(), body(json!({}))),
+    )
+    .await
+    .unwrap();
+    run(&ops, lifecycle::destroy(ops.clone(), by(), "post".into()))
         .await
         .unwrap();
-    }
+    assert!(
+        restore(&ops, "copy")
+            .await
+            .unwrap()
+            .contains("under the name post")
+    );
 }
 
 #[tokio::test(start_paused = true)]

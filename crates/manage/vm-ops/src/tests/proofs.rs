@@ -106,3 +106,35 @@ async fn the_last_backup_that_boots_is_never_deleted() {
     nightly().await.unwrap_err();
     prove(&good).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_manual_proof_does_not_replace_that_of_a_schedule() {
+    let (ops, _site) = site().await;
+    let schedule = json!({"name": "nightly", "repository": "nas", "every": "day", "prove": "week"});
+    backups::add_schedule(ops.clone(), by(), body(schedule))
+        .await
+        .unwrap();
+    let proved = async || {
+        backups::proofs(ops.clone())
+            .await
+            .unwrap()
+            .remove(0)
+            .created
+    };
+    run(
+        &ops,
+        backups::prove(ops.clone(), by(), body(json!({"backup": "mail"}))),
+    )
+    .await
+    .unwrap();
+    for is_due in [true, false] {
+        let before = proved().await;
+        run(
+            &ops,
+            backups::run_schedule(ops.clone(), by(), "nightly".into()),
+        )
+        .await
+        .unwrap();
+        assert_eq!(proved().await > before, is_due);
+    }
+}

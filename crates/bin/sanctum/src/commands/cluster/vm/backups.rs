@@ -159,7 +159,7 @@ impl Backup {
                 let new = NewVmBackup { repository, full };
                 let run =
                     async |vm: &str| progress::report(context, client.back_up_vm(vm, &new)).await;
-                vms.each(context, run).await
+                vms.with_templates().each(context, run).await
             }
             Self::List { vm, repository } => {
                 let all = client.vm_backups(&VmBackupQuery { vm, repository }).await?;

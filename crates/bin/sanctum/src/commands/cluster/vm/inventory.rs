@@ -79,10 +79,11 @@ impl Command {
                     add_tags: add,
                     remove_tags: remove,
                 };
-                vms.each(context, async |vm| {
-                    progress::report(context, client.label_vm(vm, &change)).await
-                })
-                .await
+                vms.with_templates()
+                    .each(context, async |vm| {
+                        progress::report(context, client.label_vm(vm, &change)).await
+                    })
+                    .await
             }
         }
     }

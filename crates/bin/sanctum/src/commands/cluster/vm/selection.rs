@@ -13,6 +13,9 @@ pub(crate) struct Vms {
     /// VM names, or tag:NAME for all VMs with a tag
     #[arg(required = true)]
     vm: Vec<String>,
+    /// Whether a tag also selects templates, which cannot run.
+    #[arg(skip)]
+    templates: bool,
 }
 
 impl Vms {
@@ -20,6 +23,14 @@ impl Vms {
     pub(super) fn of(word: &str) -> Self {
         Self {
             vm: vec![word.to_owned()],
+            templates: false,
+        }
+    }
+
+    pub(super) fn with_templates(&self) -> Self {
+        Self {
+            vm: self.vm.clone(),
+            templates: true,
         }
     }
 
@@ -95,8 +106,9 @@ impl Vms {
         {
             let tag = selected_tag(word);
             let found = all.iter().filter(|vm| {
-                tag.as_ref()
-                    .map_or(vm.role == word, |tag| vm.labels.tags.contains(tag))
+                tag.as_ref().map_or(vm.role == word, |tag| {
+                    vm.labels.tags.contains(tag) && (self.templates || !vm.machine.template)
+                })
             });
             let mut found = Vec::from_iter(found.map(|vm| vm.role.clone()));
             if found.is_empty() {

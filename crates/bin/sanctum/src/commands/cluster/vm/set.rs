@@ -93,6 +93,7 @@ struct Changes {
 impl Set {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         Vms::of(&self.vm)
+            .with_templates()
             .each(context, async |vm| self.run_one(context, vm).await)
             .await
     }

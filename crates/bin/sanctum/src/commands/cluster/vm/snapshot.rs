@@ -29,6 +29,7 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         Vms::of(&self.vm)
+            .with_templates()
             .each(context, async |vm| self.run_one(context, vm).await)
             .await
     }
