@@ -44,7 +44,7 @@ def check_refusals(node):
     }.items():
         assert message in refused(node, "vm", "create", *words)
     assert ask(node, "event", "list", "--code=task-failed") == [], "a mistyped request must not alert"
-    assert "exists" in refused(node, "vm", "clone", "web", "web")
+    assert "name web is already in use" in refused(node, "vm", "clone", "web", "web")
     assert "it is running" in refused(node, "vm", "delete", "web", "--delete-disks", "--yes")
     assert "in use by role web" in refused(node, "cluster", "disk", "delete", "web-disk0", "--yes")
     assert "in use by disk" in refused(node, "cluster", "pool", "remove", "main")
