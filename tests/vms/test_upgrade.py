@@ -110,4 +110,8 @@ def test_long_a_vm_has_the_same_hardware_on_both_releases(context, preset):
             sanctum(node, "vm", "migrate", changing.VM, node.label, seconds=180)
             assert (changing.keeps_writing(place), hardware(node, changing.VM)) == (1, before)
         for words in (["tag", changing.VM, "--add=a"], ["disk", "limit", changing.VM, "0", "--iops=99"], ["save", changing.VM]):
-            assert "cluster upgrade" in refused(new, "vm", *words)
+            # The rest of the message depends on the leader's release.
+            assert "upgrade all" in refused(new, "vm", *words)
+        assert hardware(new, changing.VM) == hardware(old, changing.VM) == before
+        assert not ask(new, "vm", "show", changing.VM).get("tags")
+        assert changing.keeps_writing(place) == 1
