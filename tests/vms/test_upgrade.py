@@ -110,8 +110,9 @@ def test_long_a_vm_has_the_same_hardware_on_both_releases(context, preset):
             sanctum(node, "vm", "migrate", changing.VM, node.label, seconds=180)
             assert (changing.keeps_writing(place), hardware(node, changing.VM)) == (1, before)
         for words in (["tag", changing.VM, "--add=a"], ["disk", "limit", changing.VM, "0", "--iops=99"], ["save", changing.VM]):
-            # The rest of the message depends on the leader's release.
-            assert "upgrade all" in refused(new, "vm", *words)
+            refusal = refused(new, "vm", *words)
+            # A leader of the previous release refuses the command before it can check the feature level.
+            assert "cluster upgrade" in refusal or "cannot read a command from a different release" in refusal
         assert hardware(new, changing.VM) == hardware(old, changing.VM) == before
         assert not ask(new, "vm", "show", changing.VM).get("tags")
         assert changing.keeps_writing(place) == 1
