@@ -208,6 +208,14 @@ export const pages: Record<string, Page[]> = {
       of: DISKS,
     },
     {
+      path: "/replicated",
+      on: "site",
+      title: "Replicated storage",
+      help: "replicated-storage",
+      view: lazy(() => import("./pages/replicated")),
+      of: DISKS,
+    },
+    {
       path: "/isos",
       on: "site",
       title: "ISO library",

@@ -147,6 +147,7 @@ def test_a_full_pool_is_reported_and_expires_no_usable_snapshot(group):
     disk.run("schedule", "run", disk.name)
     disk.run("device", "create", "rbd", "spare", "--pool", POOL, "--size", "1M")
     [good] = disk.snapshot("list")
+    disk.snapshot("clone", good["name"], "layered")
     # The previous release left snapshots without an object map.
     disk.snapshot("create", "old")
     prefix = f"rbd_object_map.{disk.image_id()}."
@@ -161,8 +162,9 @@ def test_a_full_pool_is_reported_and_expires_no_usable_snapshot(group):
         assert "is full" in disk.refused("rollback", good["name"])
         assert "is full" in disk.refused("clone", good["name"], "clone")
         disk.snapshot("delete", "old")
-        disk.run("device", "delete", "spare", "--delete-file", "--yes")
-        assert "spare" not in group.ceph.rbd("ls").split()
+        for name in ("spare", "layered"):
+            disk.run("device", "delete", name, "--delete-file", "--yes")
+            assert name not in group.ceph.rbd("ls").split()
         assert disk.in_ceph() == [good["path"].split("@")[1]]
         assert disk.read() == group.ceph.export(good["path"])
     finally:

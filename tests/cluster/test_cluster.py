@@ -103,3 +103,20 @@ def test_the_node_that_decides_can_leave(context: Context) -> None:
         wait.until("the other one leads", lambda: status(second).get("leader") == second.label, 30)
         expect_equal([node["name"] for node in status(second)["nodes"]], [second.label])
         expect_equal(role(second, "web")["state"], "online")
+
+
+@case(seconds=240)
+def test_an_evicted_leader_transfers_its_leadership(context: Context) -> None:
+    """The first eviction is requested on another node, and the second one on the leader itself."""
+    with site(context, nodes=3) as place:
+        place.start_nodes()
+        form(place, "wide", witness=False)
+        nodes = {node.label: node for node in place.nodes}
+        for is_own in (False, True):
+            leader = nodes.pop(status(next(iter(nodes.values())))["leader"])
+            other = next(iter(nodes.values()))
+            sanctum(other, "cluster", "node", "drain", leader.label)
+            wait.until("all roles have left it", lambda: not roles_of(other, leader), 30)
+            assert "cluster forget" not in sanctum(leader if is_own else other, "cluster", "node", "evict", leader.label, "--yes")
+            # An election would take at least 7 s.
+            wait.until("another node leads", lambda: status(other).get("leader") in nodes, 4)

@@ -40,6 +40,7 @@ UNUSED = {
         "POST /cluster/imports/check",
         "GET /cluster/isos/{iso}/checksum",
     ],
+    "It cleans up a host that has left its site, and so has no users to sign in": ["DELETE /host/storage"],
     "An export is a directory of large files on a node, which a browser can neither write nor read": [
         "GET /cluster/machines/{role}/export",
         "POST /cluster/machines/{role}/export",

@@ -36,6 +36,7 @@ PAGES = {
     "/cluster": "This host is not in a cluster",
     "/machines": "One node is enough",
     "/storage": "This host is not a cluster node",
+    "/replicated": "Replicated storage needs a site",
     "/isos": "This host is not a cluster node",
     "/vm-backups": "This host is not a cluster node",
     "/validation": "Run validation",

@@ -85,12 +85,12 @@ def _apt(program: str, place: Path, *words: str, seconds: float = 300.0) -> str:
     return done.stdout
 
 
-def _download(place: Path, names: Callable[[], list[str]]) -> None:
+def _download(place: Path, names: Callable[[], list[str]], suite: str) -> None:
     """Fetches and unpacks packages of the backports; what they are called may be asked once there is a list of them."""
     source = mirror()
     signed = f"[signed-by={source.keyring}] " if source.keyring else ""
     (place / "lists/partial").mkdir(parents=True)
-    (place / "backports.list").write_text(f"deb {signed}{source.address} {source.suite}-backports main\n")
+    (place / "backports.list").write_text(f"deb {signed}{source.address} {suite or source.suite + '-backports'} main\n")
     _apt("apt-get", place, "update")
     _apt("apt-get", place, "download", *names())
     for package in place.glob("*.deb"):
@@ -99,15 +99,26 @@ def _download(place: Path, names: Callable[[], list[str]]) -> None:
     shutil.rmtree(place / "lists")
 
 
-def _once(cache: Path, names: Callable[[], list[str]]) -> None:
+def _once(cache: Path, names: Callable[[], list[str]], suite: str = "") -> None:
     """Has packages in `cache`, where they are not yet."""
     ready = cache / "complete"
     with isolation.downloading(cache):
         if not ready.exists():
             shutil.rmtree(cache, ignore_errors=True)
             cache.mkdir(parents=True)
-            _download(cache, names)
+            _download(cache, names, suite)
             ready.touch()
+
+
+def next_release(cache: Path, packages: list[str]) -> Path:
+    """Packages of Debian 13 in `cache`, with all the libraries that they depend on."""
+
+    def names() -> list[str]:
+        words = ["install", "--simulate", "--no-install-recommends", "-o", "Dir::State::status=/dev/null", *packages]
+        return [f"{name}/trixie" for name in re.findall(r"^Inst ((?:lib|ceph|zlib)\S+)", _apt("apt-get", cache, *words), re.MULTILINE)]
+
+    _once(cache, names, "trixie")
+    return cache
 
 
 def qemu(cache: Path) -> Path:

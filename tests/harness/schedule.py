@@ -24,6 +24,8 @@ LONG = (
     "cluster/test_faults.py::test_networks_are_cut",
     "cluster/test_faults.py::test_services_are_killed",
     "cluster/*::test_long_*",
+    "storage/*::test_long_*",
+    "manual/test_replicated.py::*",
     "hostile/test_gateways.py::test_long_*",
     "cluster/test_machines.py::test_a_paused_machine_moves",
     "cluster/test_moving.py::test_every_fault_*",
@@ -135,6 +137,9 @@ ALONE = (
     "vms/test_console.py::test_long_devices_templates_and_clones",
     # It emulates a VM inside an emulated node, which needs a whole processor.
     "vms/test_vlans.py::*",
+    # They bound the pauses of the replicated storage.
+    "storage/test_pauses.py::*",
+    "manual/test_replicated.py::test_long_reboots*",
     # It compares the blackouts of two builds.
     "vms/test_blackout.py::*",
     # They fail if an overloaded machine delays a gateway for a second or two.

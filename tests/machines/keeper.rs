@@ -18,6 +18,7 @@ const SG_IO: u64 = 0x2285;
 const TO_DEVICE: i32 = -2;
 const FROM_DEVICE: i32 = -3;
 const CHECK_CONDITION: u8 = 2;
+const BUSY: u8 = 8;
 const UNIT_ATTENTION: u8 = 6;
 /// Write Exclusive - Registrants Only.
 const KIND: u8 = 5;
@@ -53,7 +54,7 @@ unsafe extern "C" {
     fn ioctl(file: i32, request: u64, ...) -> i32;
 }
 
-/// Sends a command; again where the disk has something to tell first.
+/// Sends a command, and repeats it after a unit attention or BUSY.
 fn send(disk: &File, command: &[u8], direction: i32, data: &mut [u8]) -> Result<(), String> {
     for _ in 0..5 {
         let mut sense = [0_u8; 64];
@@ -87,6 +88,7 @@ fn send(disk: &File, command: &[u8], direction: i32, data: &mut [u8]) -> Result<
         }
         match (request.status, request.host_status) {
             (0, 0) => return Ok(()),
+            (BUSY, _) => sleep(Duration::from_millis(100)),
             (CHECK_CONDITION, _) if sense[2] & 0xf == UNIT_ATTENTION => {}
             (status, host) => return Err(format!("status {status:#x}, host {host:#x}, sense {:02x?}", &sense[..18])),
         }

@@ -37,7 +37,7 @@ exec /keeper /dev/sda {KEY:x}
 """
 
 
-def _image(directory: Path) -> Path:
+def keeper_image(directory: Path) -> Path:
     """The guest: a kernel's modules, a shell, and what keeps the reservation."""
     binary = directory / "keeper"
     command = ["rustc", "--edition", "2024", "-O", "-C", "target-feature=+crt-static", "-o", str(binary)]
@@ -121,7 +121,7 @@ def test_a_guest_keeps_its_reservation(context: Context) -> None:
     expect_equal(cluster.enrol(), "ok", "enrolment")
     proof = Credentials(_ACCOUNT.user, _ACCOUNT.secret)
     watcher = _Watcher(log_in(context, target, credentials=proof))
-    guest, machine = _image(context.directory), IDENTITY.replace("-", "")
+    guest, machine = keeper_image(context.directory), IDENTITY.replace("-", "")
 
     here = _Node(context, target, guest, arrives=False)
     cluster.seat(machine, 1, here.initiator)

@@ -33,7 +33,7 @@ chmod 755 /var/lib/sanctum
 cd /run/units
 for target in default multi-user basic shutdown exit; do printf '[Unit]\nDefaultDependencies=no\n' > $target.target; done
 printf '[Service]\nStandardOutput=append:/srv/log/%%N.log\n' > service.d/log.conf
-for unit in sanctum-san sanctum-node sanctum-witness sanctum-branch sanctum-host sanctum-files@ postgresql postgresql@ smbd nmbd; do
+for unit in sanctum-san sanctum-node sanctum-witness sanctum-branch sanctum-host sanctum-files@ sanctum-mon sanctum-mgr sanctum-osd@ postgresql postgresql@ smbd nmbd; do
     ln -s /lib/systemd/system/$unit.service .
 done
 ln -s /lib/systemd/system/sanctum-files.socket .
@@ -51,7 +51,7 @@ ln -s "$3/roles" /run/sanctum/node/roles
 #: Does what installing the Debian packages does, without the time that it takes to build them.
 _INSTALL = """set -e
 cd /run/source
-for program in sanctum sanctumd sanctum-backup; do
+for program in sanctum sanctumd sanctum-backup sanctum-host; do
     touch /usr/bin/$program; mount --bind /run/programs/$program /usr/bin/$program
 done
 cp systemd/*.service systemd/*.socket /lib/systemd/system

@@ -64,17 +64,22 @@ class Site:
         if name not in self._hosts:
             booted = machine.Machine(self.fabric, name, self._directory)
             self._cleanup.callback(booted.power_off)
-            node = booted.power_on()
-            for network, switch in zip(NETWORKS, self.switches, strict=True):
-                switch.plug(node, f"{network}.{NUMBERS[name]}/24")
-            if self.bare:
-                _use_ifupdown(booted, NUMBERS[name])
-            elif name.startswith("node"):
-                node.command("ip", "link", "add", "br0", "up", "type", "bridge", "forward_delay", "0")
-                node.command("ip", "link", "set", "dev", self.switches[0].plug(node).left.name, "master", "br0")
-            names = "".join(f"{NETWORKS[0]}.{number} {host} {host}.example\n" for host, number in NUMBERS.items())
-            booted.run(["sh", "-c", "cat >/etc/hosts; : >/etc/resolv.conf"], stdin=f"127.0.0.1 localhost\n{names}")
-            self._hosts[name] = Host(booted, installed)
+            self.boot(booted, installed)
+        return self._hosts[name]
+
+    def boot(self, booted: machine.Machine, installed: bool = True) -> Host:
+        """Powers a host on. No unit runs yet."""
+        node, name = booted.power_on(), booted.label
+        for network, switch in zip(NETWORKS, self.switches, strict=True):
+            switch.plug(node, f"{network}.{NUMBERS[name]}/24")
+        if self.bare:
+            _use_ifupdown(booted, NUMBERS[name])
+        elif name.startswith("node"):
+            node.command("ip", "link", "add", "br0", "up", "type", "bridge", "forward_delay", "0")
+            node.command("ip", "link", "set", "dev", self.switches[0].plug(node).left.name, "master", "br0")
+        names = "".join(f"{NETWORKS[0]}.{number} {host} {host}.example\n" for host, number in NUMBERS.items())
+        booted.run(["sh", "-c", "cat >/etc/hosts; : >/etc/resolv.conf"], stdin=f"127.0.0.1 localhost\n{names}")
+        self._hosts[name] = Host(booted, installed)
         return self._hosts[name]
 
     def fill_in(self, line: str) -> str:

@@ -16,9 +16,10 @@ def test_the_packaged_programs_serve_a_lun(context: Context) -> None:
     for package in build(context, "0.1.0"):
         run("dpkg-deb", "--extract", package, root)
     units = {unit.stem for unit in root.glob("**/systemd/system/*.service")}
-    assert units == {f"sanctum-{name}" for name in ("san", "node", "witness", "branch", "host", "smart", "files@")}
+    assert units == {f"sanctum-{name}" for name in ("san", "node", "witness", "branch", "host", "smart", "files@", "mon", "mgr", "osd@")}
     assert {file.parent.name for file in root.glob("**/sanctum-shutdown.conf")} == {"poweroff.target.d", "reboot.target.d"}
     assert "sanctum-backup" in run(root / "usr/bin/sanctum-backup", "--version")
+    assert "sanctum-host" in run(root / "usr/bin/sanctum-host", "--version")
 
     server = SanctumServer(context.directory, root / "usr/bin")
     context.cleanup.callback(server.stop)

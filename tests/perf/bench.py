@@ -34,6 +34,7 @@ from perf import (  # noqa: E402
     hashing,
     hosted_cache,
     previous,
+    replicated,
     site_console,
     snapshots,
     vm_disks,
@@ -109,6 +110,11 @@ def gateways(options: argparse.Namespace) -> dict[str, Measuring]:
     return _select(options, [], whole)
 
 
+def storage(options: argparse.Namespace) -> dict[str, Measuring]:
+    """Replicated storage."""
+    return _select(options, [], {"rates": replicated.rates, "resync": replicated.resync})
+
+
 def vms(options: argparse.Namespace) -> dict[str, Measuring]:
     """Import, clones and the web console."""
     parts: dict[str, Measuring] = {
@@ -143,6 +149,7 @@ REPORTS = {
     "snapshots": Plan("Snapshots and backups, measured", data_protection, {"restic": ("restic", "version")}),
     "previous": Plan("This build beside an earlier one", earlier_build, {}),
     "vms": Plan("VM import and clones, measured", vms, {"qemu-img": _packaged("qemu-utils")}),
+    "storage": Plan("Replicated storage, measured", storage, {name: _packaged(name) for name in ("ceph-osd", "fio")}),
     "ceph": Plan("LUNs on Ceph, measured", gateways, {name: _packaged(name) for name in ("ceph-osd", "fio", "tgt-rbd")}),
 }
 

@@ -282,14 +282,23 @@ def test_long_snapshots_and_backups_on_ceph(context):
         sanctum(node, "cluster", "pool", "add", "main", "--san", token(first, "pool"))
         grant_repository(second, REPOSITORY)
         (node.srv / "guest.img").write_bytes(boot_sector().ljust(8 * MIB, b"\0"))
-        sanctum(node, "vm", "import", "mail", "/srv/guest.img", "--memory=64M", "--cpus=1", seconds=120)
+        # The boot disk is an RBD clone of a deleted template, whose second object the guest never writes.
+        with (node.srv / "guest.img").open("r+b") as file:
+            file.seek(6 * MIB)
+            file.write(b"inherited")
+        sanctum(node, "vm", "import", "base", "/srv/guest.img", "--memory=64M", "--cpus=1", seconds=120)
+        sanctum(node, "vm", "template", "base")
+        sanctum(node, "vm", "clone", "base", "mail", seconds=120)
+        sanctum(node, "vm", "delete", "base", "--delete-disks", "--yes", seconds=120)
         sanctum(node, "cluster", "disk", "create", "data", "--size=8M")
         sanctum(node, "vm", "set", "mail", "--add-disk=data")
 
         def counter(vm):
             volume = pool_disks(node)[f"{vm}-disk0"]["id"]
             (image,) = (name for name in ceph.rbd("ls").split() if volume in name)
-            return int.from_bytes(ceph.export(image)[512:516], "little")
+            data = ceph.export(image)
+            assert data.startswith(b"inherited", 6 * MIB)
+            return int.from_bytes(data[512:516], "little")
 
         sanctum(node, "vm", "snapshot", "mail", "fresh")
         sanctum(node, "vm", "start", "mail")

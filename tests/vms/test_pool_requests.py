@@ -25,6 +25,7 @@ from initiator import reservations as pr
 from initiator import scsi
 from initiator.login import LoginFailed
 from snapshots.site import Site
+from snapshots.test_export import tool
 from unattended import health_client
 from vms.pool_client import PoolClient, Refused, volume
 from wire.clusters import key
@@ -136,6 +137,62 @@ def _life_cycle(cluster: PoolClient, other: PoolClient, used_max: int = MIB - 1)
     assert {account["user"] for account in cli.run("chap", "list")} == {"initiator", "target"}
 
 
+def _layered_clones(ceph: ceph_cluster.Ceph, both: list[PoolClient]) -> None:
+    """Clones keep their content when the source changes or is deleted. The last clone frees the source."""
+    cluster, run = both[0], both[0].san.cli.run
+
+    def clone(source: dict, client: PoolClient = cluster) -> dict:
+        wait.until("the source is shared", lambda: _device(client, source))
+        return client.create(volume(12 * MIB, {"volume": {"id": source["id"], "template": True}}))
+
+    def image(disk: dict) -> str:
+        return next(name for name in ceph.rbd("ls").split() if disk["id"] in name)
+
+    def delete(disk: dict, client: PoolClient = cluster) -> None:
+        client.call("delete", id=disk["id"], epoch=5)
+
+    def trash() -> list[str]:
+        return ceph.rbd("trash", "ls", "--all").split()[1::2]
+
+    template, old = _filled(cluster, 8 * MIB), DATA.rjust(8 * MIB, b"\0") + bytes(4 * MIB)
+    delete(clone(template))
+    wait.until("Ceph frees the snapshot", lambda: not ceph.rbd("snap", "ls", "--all", image(template)).strip())
+    with ThreadPoolExecutor() as threads:
+        twins = list(threads.map(partial(clone, template), both))
+    with cluster.log_in(template) as session:
+        pr.register_and_ignore(session, key(5)).good()
+        write(session, 0, DATA).good()
+    child, new = clone(template), DATA + old[len(DATA) :]
+    grandchild, parents = clone(child), {image(template), image(child)}
+    assert not ceph.rbd("snap", "ls", image(template)).strip()
+    delete(template)
+    delete(child)
+    assert set(trash()) == parents
+    assert len(run("pool", "show", "main")["disks"]) == 3
+    assert [ceph.export(image(disk)) for disk in (*twins, grandchild)] == [old, old, new]
+
+    device = _device(cluster, grandchild)
+    _snapshot(cluster, grandchild)
+    cluster.own(grandchild)
+    with cluster.log_in(grandchild) as session:
+        ranges = scsi.unmap_list([(0, 4 * MIB // 512)])
+        session.run(scsi.unmap(len(ranges)), out=ranges).good()
+    assert ceph.export(image(grandchild)) == old
+    assert tool("nbdcopy", run("snapshot", "export", device, "one")["uri"], "-") == new
+    run("snapshot", "unexport", device, "one")
+    assert not [check for one in both for check in health_client.checks(one.san.cli) if "rbd-image" in check["name"]]
+
+    # Sanctum must not purge an image that an administrator has moved to the trash.
+    kept = f"{image(grandchild)}-kept"
+    ceph.rbd("create", "--size=1M", kept)
+    ceph.rbd("trash", "mv", kept)
+    delete(grandchild)
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(delete, twins, both))
+    assert trash() == [kept]
+    wait.until("the disks are gone", lambda: all(not one.san.cli.run("pool", "show", "main")["disks"] for one in both))
+
+
 @pytest.mark.parametrize("kind", ["xfs", "ext4"])
 def test_life_cycle(context: Context, kind: str) -> None:
     site = Site(context, kind)
@@ -157,6 +214,7 @@ def test_long_life_cycle_across_gateways(context: Context) -> None:
     both = [cluster, copy.copy(cluster).grant(second)]
     # An RBD image counts in whole objects, and each disk has one.
     _life_cycle(*both, used_max=4 * MIB)
+    _layered_clones(ceph, both)
     _race_snapshots(both)
     assert not ceph.rbd("ls").split()
     same = volume()

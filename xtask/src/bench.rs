@@ -33,6 +33,8 @@ enum Subject {
     Snapshots(Options),
     /// LUNs on Ceph: `rates` beside fio and tgt, the `pause` of a takeover, and `memory` with 200 images (root)
     Ceph(Options),
+    /// Replicated storage: `rates` beside fio, and latency and memory during a `resync` of 5 GiB (root)
+    Storage(Options),
     /// VMs: an import beside `qemu-img convert`, and ten clones of a template (root)
     Vms(Options),
     /// `iops`, `smb`, `hosted` and API `lists` beside the optimized programs in the directory SANCTUM_PREVIOUS (root)
@@ -158,6 +160,7 @@ const CEPH: Needs = Needs {
     name: "ceph",
     packages: &[
         "ceph-common",
+        "ceph-mgr",
         "ceph-mon",
         "ceph-osd",
         "fio",
@@ -166,10 +169,17 @@ const CEPH: Needs = Needs {
         "nftables",
         "pkgconf",
         "python3-venv",
+        "qemu-system-x86",
+        "qemu-utils",
         "tgt",
         "tgt-rbd",
     ],
     build: &["-p", "loadgen", "-p", "initiator", "--example", "lun"],
+};
+
+const STORAGE: Needs = Needs {
+    name: "storage",
+    ..CEPH
 };
 
 const VMS: Needs = Needs {
@@ -217,6 +227,7 @@ impl Bench {
             Some(Subject::Branch(options)) => measure(root, &BRANCH, options, &[])?,
             Some(Subject::Snapshots(options)) => measure(root, &SNAPSHOTS, options, &[])?,
             Some(Subject::Ceph(options)) => measure(root, &CEPH, options, &[])?,
+            Some(Subject::Storage(options)) => measure(root, &STORAGE, options, &[])?,
             Some(Subject::Vms(options)) => measure(root, &VMS, options, &[])?,
             Some(Subject::Previous(options)) => measure(root, &PREVIOUS, options, &[])?,
             Some(Subject::San(san)) => measure(root, &SAN, &san.options, &san.words())?,

@@ -10,7 +10,7 @@ use crate::console;
 use crate::workspace::{cargo, target_dir};
 
 /// The programs that users run.
-pub(crate) const PROGRAMS: [&str; 3] = ["sanctum", "sanctumd", "sanctum-backup"];
+pub(crate) const PROGRAMS: [&str; 4] = ["sanctum", "sanctumd", "sanctum-backup", "sanctum-host"];
 
 /// Builds the programs that the tests use. Returns their directory.
 pub(crate) fn development(root: &Path) -> Result<PathBuf> {

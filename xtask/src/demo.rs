@@ -53,6 +53,12 @@ pub(crate) enum Demo {
         #[arg(long)]
         keep: bool,
     },
+    /// Replicate the disks of two servers with a witness in network namespaces, then power off one while a VM writes (needs root)
+    Site {
+        /// Keep the hosts running until Ctrl-C, and show how to open a shell on them
+        #[arg(long)]
+        keep: bool,
+    },
 }
 
 impl Demo {
@@ -62,13 +68,17 @@ impl Demo {
         if matches!(self, Self::Vm { .. }) {
             needed.extend(OF_MACHINES);
         }
-        if matches!(self, Self::Ceph { .. }) {
+        if matches!(self, Self::Site { .. }) {
+            needed.extend(["ceph-mgr", "qemu-system-x86", "qemu-utils"]);
+        }
+        if matches!(self, Self::Ceph { .. } | Self::Site { .. }) {
             needed.extend(CEPH);
         }
         let (script, keep) = match self {
             Self::Cluster { keep } => ("tests/cluster/demo.py", keep),
             Self::Vm { keep } => ("tests/machines/demo.py", keep),
             Self::Branch { keep } => ("tests/branch/demo.py", keep),
+            Self::Site { keep } => ("tests/storage/demo.py", keep),
             Self::Ceph { keep } => ("tests/ceph/demo.py", keep),
         };
         packages::install_only(&needed)?;

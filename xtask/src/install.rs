@@ -35,7 +35,13 @@ fn install(root: &Path, scratch: &Path) -> Result<()> {
     install
         .args(["install", "--locked", "--git"])
         .arg(format!("file://{}", root.display()))
-        .args(["sanctumd", "sanctum", "sanctum-backup", "--root"])
+        .args([
+            "sanctumd",
+            "sanctum",
+            "sanctum-backup",
+            "sanctum-host",
+            "--root",
+        ])
         .arg(scratch)
         .env("CARGO_TARGET_DIR", &target)
         .current_dir(scratch);

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 69] = [
+const PACKAGES: [&str; 70] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -73,6 +73,7 @@ const PACKAGES: [&str; 69] = [
     "rclone",
     "restic",
     "ceph-common",
+    "ceph-mgr",
     "ceph-mon",
     "ceph-osd",
     "udev",

@@ -26,7 +26,7 @@ use crate::workspace::cargo;
 /// Options of `prove`.
 #[derive(Args, Debug)]
 pub(crate) struct Prove {
-    /// Only these parts: test, seeds, snapshots, clusters, failovers, faults, mishaps, slow, machines, gateways, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
+    /// Only these parts: test, seeds, snapshots, clusters, failovers, faults, mishaps, slow, machines, gateways, storage, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
     /// Simulated runs
@@ -77,7 +77,7 @@ pub(crate) struct Prove {
 }
 
 /// The parts, in the order they are run.
-const PARTS: [&str; 20] = [
+const PARTS: [&str; 21] = [
     "test",
     "seeds",
     "snapshots",
@@ -88,6 +88,7 @@ const PARTS: [&str; 20] = [
     "slow",
     "machines",
     "gateways",
+    "storage",
     "fuzz",
     "soak",
     "kill",
@@ -172,6 +173,7 @@ impl Prove {
             "slow" => slow_work(root),
             "machines" => machines(root, self.hops),
             "gateways" => gateway_upgrade(root),
+            "storage" => storage(root),
             "fuzz" => fuzzed(root, &self.fuzz_targets, self.fuzz_seconds),
             "soak" => vec![measured("soak", || {
                 let mut run = Run::suite(root, &["soak"]);
@@ -220,6 +222,25 @@ fn mishaps(root: &Path) -> Vec<Figure> {
         }),
         measured("evicted, replaced and restored nodes", || {
             unit(root, "test(guests_of_evicted)", "replacements: ", seeds)
+        }),
+    ]
+}
+
+/// Power cuts and simulated exclusions of the replicated storage.
+fn storage(root: &Path) -> Vec<Figure> {
+    vec![
+        measured("20 power cuts of a storage server", || {
+            let mut run = Run::suite(root, &["storage/test_pauses.py"]);
+            run.command.env("SANCTUM_FAILOVERS", "20");
+            suite(root, run, 3600)
+        }),
+        measured("simulated exclusions", || {
+            unit(
+                root,
+                "test(exclusions_keep)",
+                "exclusions: ",
+                ("SANCTUM_SEEDS", "10000"),
+            )
         }),
     ]
 }

@@ -13,7 +13,13 @@ use crate::workspace::target_dir;
 use crate::{console, process};
 
 /// The binaries and example programs that the Python suites run.
-const BINARIES: [&str; 4] = ["sanctumd", "sanctum", "sanctum-backup", "loadgen"];
+const BINARIES: [&str; 5] = [
+    "sanctumd",
+    "sanctum",
+    "sanctum-backup",
+    "sanctum-host",
+    "loadgen",
+];
 const EXAMPLES: [&str; 5] = ["branch-demo", "export-demo", "lun", "machine", "owned"];
 
 /// Up to this many cases are listed one by one.

@@ -14,6 +14,7 @@ const CONTENTS = {
     ["site", "One site", "setting up all hosts at once, and managing them with one sign-in"],
     ["host-setup", "Host networks and disks", "bridges, bonds, VLANs, unused disks and shares"],
     ["san", "iSCSI SAN", "targets, LUNs, CHAP, cache modes, reservations and multipath"],
+    ["replicated-storage", "Replicated storage", "two or three servers without a single point of failure"],
     ["ceph", "Ceph gateways", "highly available LUNs on RBD images"],
     ["snapshots", "Snapshots and clones", "rollback, schedules, locks and changed-block tracking"],
     ["backup", "LUN backup", "repositories, verification and restore"],

@@ -17,7 +17,8 @@ use crate::tidy;
 use crate::workspace::target_dir;
 
 /// The Python suites, in the order in which they start: long files first, so that no worker finishes late.
-pub(super) const SUITES: [&str; 26] = [
+pub(super) const SUITES: [&str; 27] = [
+    "storage",
     "branch",
     "cluster",
     "unattended",

@@ -68,19 +68,23 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["events"],
             &["settings"],
             &["api"],
-            &["peer-api", "tasks"],
+            &["peer-api", "storage-rules", "tasks"],
             &["auth", "services"],
             &["changes"],
             &["schedules"],
             &["backup-jobs", "health", "host-agent"],
             &["monitoring", "console-assets", "host-ops"],
             &["san-ops", "vm-ops"],
+            &["storage-agent", "storage-ops"],
             &["server"],
         ],
     ),
     (
         "binaries",
-        &[&["embed"], &["sanctum", "sanctumd", "sanctum-backup"]],
+        &[
+            &["embed"],
+            &["sanctum", "sanctumd", "sanctum-backup", "sanctum-host"],
+        ],
     ),
 ];
 

@@ -48,6 +48,8 @@ use crate::store::Store;
 type Result<T> = std::result::Result<T, Error>;
 
 fn main() -> ExitCode {
+    // On a node, the SAN is protected from the OOM killer. Its worker must not outlast the VMs.
+    _ = std::fs::write("/proc/self/oom_score_adj", "0");
     if std::env::args_os()
         .nth(1)
         .is_some_and(|word| word == "--version")

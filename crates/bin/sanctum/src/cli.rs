@@ -17,7 +17,7 @@ use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Su
 use crate::commands::{
     access, alert, apply, bench, branch, chap, cluster, completions, console, device, discovery,
     disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
-    status, target, token, trace, user,
+    status, storage, target, token, trace, user,
 };
 use crate::commands::{backup, capacity, gateway, health, pool, schedule, site, snapshot, task};
 use crate::destination::{self, Subject};
@@ -114,6 +114,9 @@ enum Noun {
     /// Set up and manage a site: all hosts as one system, with one sign-in
     #[command(subcommand)]
     Site(Box<site::Command>),
+    /// Replicate the disks of two or more servers, so that any one host can fail
+    #[command(subcommand)]
+    Storage(Box<storage::Command>),
     /// Show the state of the service on this host
     #[command(after_help = "Examples:\n  sanctum status\n  sanctum status --on san1 --json")]
     Status,
@@ -257,7 +260,9 @@ impl Noun {
             {
                 Subject::Role(ServiceRole::San)
             }
-            Self::Cluster(_) | Self::Vm(_) | Self::Site(_) => Subject::Role(ServiceRole::Node),
+            Self::Cluster(_) | Self::Vm(_) | Self::Storage(_) | Self::Site(_) => {
+                Subject::Role(ServiceRole::Node)
+            }
             Self::Host(command) => command.subject(),
             Self::Lun(_)
             | Self::Target(_)
@@ -352,6 +357,7 @@ impl Cli {
         let context = Context { client, output };
         match self.noun {
             Noun::Status => status::run(&context).await,
+            Noun::Storage(command) => Box::pin(command.run(&context)).await,
             Noun::Site(command) => Box::pin(command.run(&context, is_local)).await,
             Noun::Health(command) => command.run(&context).await,
             Noun::Capacity => capacity::run(&context).await,

@@ -39,6 +39,7 @@ pub(crate) mod setup;
 pub(crate) mod site;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+pub(crate) mod storage;
 pub(crate) mod support_bundle;
 pub(crate) mod target;
 pub(crate) mod task;

@@ -55,15 +55,6 @@ enum Command {
         #[command(flatten)]
         dir: Dir,
     },
-    /// Change this host's networks and mounts for its services (internal: the unit sanctum-host)
-    #[command(hide = true)]
-    HostAgent {
-        #[command(flatten)]
-        dir: Dir,
-        /// Socket for the services
-        #[arg(long, value_name = "PATH")]
-        socket: PathBuf,
-    },
     /// Serve one attachment (internal: started by the service)
     #[command(hide = true)]
     Attach {
@@ -76,6 +67,15 @@ enum Command {
     Tpm {
         /// NBD export of the TPM disk
         export: String,
+    },
+    /// Connect one VM disk to a working gateway (internal: started by the service)
+    #[command(hide = true)]
+    IscsiRelay {
+        /// LUN number of the disk
+        lun: u16,
+        /// Portals of the gateways
+        #[arg(required = true)]
+        portals: Vec<SocketAddr>,
     },
     /// Accept a manually edited settings file as a new revision
     #[command(after_help = "Examples:\n  sanctumd adopt --data-dir /srv/sanctum")]
@@ -209,15 +209,15 @@ impl Cli {
                 result.map(drop)
             }
             Command::Adopt { dir } => repair::adopt(&dir.data_dir),
-            Command::HostAgent { dir, socket } => {
-                log("info", None);
-                let ready = || _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
-                host_agent::serve(&dir.data_dir, &socket, ready)
-                    .map_err(|error| tasks::internal(&error))
-            }
+
             Command::Tpm { export } => {
                 log("info", None);
                 vm::tpm::relay::run(&export)
+                    .map_err(|error| Problem::new(api::Code::Internal, error.to_string()))
+            }
+            Command::IscsiRelay { lun, portals } => {
+                log("info", None);
+                vm::iscsi_relay::run(lun, portals)
                     .map_err(|error| Problem::new(api::Code::Internal, error.to_string()))
             }
             Command::Attach { directory } => {

@@ -50,6 +50,7 @@ const ASSETS: console_assets::Assets = include!(concat!(env!("OUT_DIR"), "/conso
 /// # Errors
 /// What kept it from starting.
 pub(crate) fn run(flags: &Run) -> Result<(), Problem> {
+    crate::reclaim::protect()?;
     let dir = DataDir::open(&flags.data_dir)?;
     let _lock = dir.lock()?;
     changes::host_backup::finish_restore(&dir)?;

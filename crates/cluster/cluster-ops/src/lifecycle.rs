@@ -128,6 +128,12 @@ pub async fn destroy(
     if !running.is_empty() && !force {
         return Err(Error::RolesRunning(running));
     }
+    if !force && look(&node, |state| state.storage.is_some()) {
+        return Err(Error::Site(
+            "cannot destroy the cluster: it has replicated storage".to_owned(),
+            "first run `sanctum storage destroy`; with `--force`, the storage keeps its data but no longer fails over",
+        ));
+    }
     // A failure is in the report, and does not keep the cluster.
     let _ = progress.step("stop all roles", stop_roles(&node)).await;
     let own = host.trust().fingerprint().to_string();

@@ -109,14 +109,14 @@ pub(crate) fn place_of(
     })
 }
 
-/// Waits until a member is no longer a voter; false on timeout. Stopping it earlier could lose the quorum.
+/// Waits until a member no longer votes or leads; false on timeout. Stopping it earlier could lose the quorum.
 pub(crate) async fn wait_until_not_voter(node: &Node, id: VoterId) -> bool {
     let voter = node.member().voter();
     let mut state = voter.watch();
     let without = async {
         loop {
             let members = voter.members();
-            if !members.changing && !members.is_voter(id) {
+            if !members.changing && !members.is_voter(id) && voter.state().leader != Some(id) {
                 return;
             }
             // A membership change does not always notify the watcher.

@@ -67,7 +67,7 @@ pub async fn evict(
     }
     node.member().ask(Command::RemoveNode { node: id }).await?;
     progress.done(format!("evict node {name}"));
-    crate::site::announce_nodes(&node, progress).await;
+    crate::site::announce_nodes(&node, name, progress).await;
     let Some(place) = place else { return Ok(()) };
     let is_own = place.host == host.trust().fingerprint();
     // A node that is down cannot be notified. That is not a failed step.

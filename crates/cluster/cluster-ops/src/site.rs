@@ -170,7 +170,7 @@ pub(crate) async fn release(node: &Node, service: &Service, progress: &mut Progr
 }
 
 /// Has the managed services drop a node that was just evicted.
-pub(crate) async fn announce_nodes(node: &Node, progress: &mut Progress) {
+pub(crate) async fn announce_nodes(node: &Node, evicted: &str, progress: &mut Progress) {
     let managed = Vec::from_iter(
         look(node, services)
             .into_iter()
@@ -193,7 +193,7 @@ pub(crate) async fn announce_nodes(node: &Node, progress: &mut Progress) {
     for (service, _) in managed
         .iter()
         .zip(results)
-        .filter(|(_, is_current)| !is_current)
+        .filter(|(service, is_current)| !is_current && service.host != evicted)
     {
         progress.advise(format!("{} has not confirmed the eviction; keep the evicted host off until it reaches a node again", service.name));
     }

@@ -490,6 +490,12 @@ pub async fn remove(
             ));
         }
     }
+    let has_gateway = look(&node, |state| {
+        let mut hosts = state.storage.as_ref()?.layout.hosts.iter().rev();
+        hosts
+            .find(|it| it.name.eq_ignore_ascii_case(name))
+            .map(|it| it.gateway)
+    });
     for one in &nodes {
         nodes::evict(host, &one.name, force, progress).await?;
     }
@@ -500,6 +506,16 @@ pub async fn remove(
             true => progress.advise(leave_advice(service)),
             false => release(&node, service, progress).await,
         }
+    }
+    if let Some(has_gateway) = has_gateway {
+        let first = if has_gateway {
+            "`sanctum gateway leave --force` and "
+        } else {
+            ""
+        };
+        progress.advise(format!(
+            "then run {first}`sanctum storage forget` on {name}"
+        ));
     }
     let _ = node.member().voter().read().await;
     Ok(())

@@ -20,6 +20,7 @@ pub async fn set(
 ) -> Result<String, Error> {
     let node = host.needed()?;
     let guest = contact(host, token, Purpose::Witness).await?;
+    let is_down = look(&node, |state| state.witness_lost);
     let previous = look(&node, |state| state.witness().map(|(_, one)| one.clone()));
     if previous.is_none() {
         progress.ends_with_new(
@@ -30,7 +31,7 @@ pub async fn set(
     let is_set = join(&node, &guest, progress).await;
     let name = guest.introduction.name;
     if let Some(previous) = previous.filter(|previous| is_set && previous.name != name) {
-        retire(&node, &previous, progress).await?;
+        retire(&node, &previous, is_down, progress).await?;
     }
     Ok(name)
 }
@@ -44,9 +45,10 @@ pub async fn remove(host: &ClusterHost, progress: &mut Progress) -> Result<Strin
         Some((helper.clone(), admit::demotion(state, name)?))
     });
     let (witness, demotion) = witness.ok_or(Error::NoWitness)?;
+    let is_down = look(&node, |state| state.witness_lost);
     node.member().ask(demotion).await?;
     progress.done(format!("remove witness {}", witness.name));
-    retire(&node, &witness, progress).await?;
+    retire(&node, &witness, is_down, progress).await?;
     Ok(witness.name)
 }
 
@@ -70,14 +72,19 @@ pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) ->
 }
 
 /// Tells a former witness to leave once it is no longer a voter. It remains a voter while the quorum depends on it.
-async fn retire(node: &Node, witness: &Helper, progress: &mut Progress) -> Result<(), Error> {
+async fn retire(
+    node: &Node,
+    witness: &Helper,
+    is_down: bool,
+    progress: &mut Progress,
+) -> Result<(), Error> {
     let name = &witness.name;
     let place = place_of(name, &witness.host, &witness.addresses)?;
     let is_free = match witness.voter {
         Some(voter) => wait_until_not_voter(node, voter).await,
         None => true,
     };
-    if !is_free || !dismiss(node, name, &place, progress).await {
+    if is_down || !is_free || !dismiss(node, name, &place, progress).await {
         let cluster = look(node, |state| state.settings.name.clone());
         progress.advise(format!(
             "run `sanctum cluster forget --witness-of {cluster}` on {name} when it is back"

@@ -280,6 +280,11 @@ pub enum Command {
         /// The change.
         change: crate::site::SiteCommand,
     },
+    /// Changes the replicated storage.
+    Storage {
+        /// The change.
+        change: crate::storage::StorageCommand,
+    },
     /// Adds a role.
     AddRole {
         /// Its name.
@@ -576,7 +581,10 @@ impl Command {
                 Edit::LimitDisk(..) | Edit::AddStateDisk(_) => true,
                 _ => false,
             },
-            _ => matches!(self, Self::Site { .. } | Self::Vm { .. }),
+            _ => matches!(
+                self,
+                Self::Site { .. } | Self::Storage { .. } | Self::Vm { .. }
+            ),
         }
     }
 
@@ -651,6 +659,9 @@ impl Command {
                 | Self::AddDisk { .. }
                 | Self::SetSecret { .. }
                 | Self::AddNode { .. }
+                | Self::Storage {
+                    change: crate::storage::StorageCommand::Set(..)
+                }
                 | Self::Site { .. }
                 | Self::SetHelper { .. }
                 | Self::Vm { .. }

@@ -270,6 +270,12 @@ catalogue! {
         "The file system is on a partition, or the resize tool failed.",
         "Extend the partition or fix the reported error. Sanctum tries again when the disk size changes or the role \
          starts.";
+    StorageExcluded = 420, "storage-excluded", Error, "The server is excluded from the replicated storage.",
+        "Its disks did not respond on the storage network.",
+        "Check the server, its storage link and `sanctum storage status`. It rejoins by itself.";
+    StorageOff = 421, "storage-off", Info, "The replicated storage continues without the drained server.", "", "";
+    StorageAdmitted = 422, "storage-admitted", Info, "The server rejoined the replicated storage.", "", "";
+    StorageCurrent = 423, "storage-current", Info, "The server has all its copies of the replicated storage.", "", "";
     InterfaceFailed = 500, "interface-failed", Warning, "A network interface of the node failed.",
         "The interface has no carrier, is down or lost its address.",
         "Check the interface, the cable and the switch port.";

@@ -149,3 +149,5 @@ pub const TAGS_MAX: usize = 32;
 pub const DISK_IOPS: std::ops::RangeInclusive<u64> = 10..=100_000_000;
 /// The same in bytes per second.
 pub const DISK_BANDWIDTH: std::ops::RangeInclusive<u64> = 1_000_000..=1 << 40;
+/// MiB that a server of the replicated storage reserves for its monitor, manager and gateway.
+pub const STORAGE_HOST_MEMORY: u64 = 3 << 10;

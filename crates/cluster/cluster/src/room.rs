@@ -262,13 +262,20 @@ fn home(standing: &Standing) -> Option<NodeId> {
     here.or_else(before)
 }
 
-/// Memory that machines take, by node, in MiB: those included that are on their way there.
+/// Memory that machines and Ceph take, by node, in MiB: those included that are on their way there.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Taken(BTreeMap<NodeId, u64>);
 
 impl Taken {
     pub(crate) fn of(state: &State) -> Self {
         let mut taken = Self::default();
+        if let Some(layout) = state.storage.as_ref().map(|it| &it.layout) {
+            taken.0.extend(
+                layout
+                    .members()
+                    .filter_map(|host| Some((state.node_named(&host.name)?, layout.memory(host)))),
+            );
+        }
         for standing in state.roles.values() {
             let here = standing.at.as_ref().map(|at| at.node);
             let there = standing.moving.as_ref().map(|moving| moving.to);

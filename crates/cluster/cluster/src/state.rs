@@ -14,6 +14,7 @@ mod restore;
 mod roles;
 mod shutdown;
 mod site;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -59,6 +60,9 @@ pub struct State {
     /// Present if the cluster is a site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<crate::site::Site>,
+    /// The site's replicated storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<crate::storage::Storage>,
     /// Certificates of voters that were put out, oldest first.
     #[serde(default)]
     pub barred: VecDeque<String>,
@@ -416,6 +420,7 @@ impl State {
             | Command::DeleteDisk { .. }
             | Command::Pool { .. }
             | Command::Site { .. }
+            | Command::Storage { .. }
             | Command::RemoveDisk { .. } => self.change_rest(at, command),
             Command::SetMaintenance { .. }
             | Command::WishResource { .. }

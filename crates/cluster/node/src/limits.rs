@@ -135,6 +135,12 @@ pub const PORTALS_MAX: usize = 16;
 /// The delay before the SANs are asked again after a change of their portals or gateways.
 pub const PORTALS_AGAIN: Duration = Duration::from_secs(1);
 
+/// How long a shutdown waits for a server that is behind and makes no progress.
+pub const SHUTDOWN_CATCH_UP_IDLE: Duration = Duration::from_secs(30);
+
+/// How long it waits for one that makes progress. A battery may be running out.
+pub const SHUTDOWN_CATCH_UP_MAX: Duration = Duration::from_secs(300);
+
 /// How long attaching a disk to a running VM may take.
 pub const DEVICE_ATTACH_TIME: Duration = Duration::from_secs(30);
 /// The pause before a step of a device change is repeated.

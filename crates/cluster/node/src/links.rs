@@ -521,8 +521,18 @@ impl Copy {
 
 fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
-    let causes: Vec<String> = causes.map(ToString::to_string).collect();
-    causes.join(": ")
+    let mut causes: Vec<String> = causes.map(ToString::to_string).collect();
+    // The outer errors only name an internal URL and a layer of the HTTP client.
+    while causes.len() > 1
+        && ["error sending request", "client error ("]
+            .iter()
+            .any(|it| causes[0].starts_with(it))
+    {
+        causes.remove(0);
+    }
+    causes
+        .join(": ")
+        .replace("deadline has elapsed", "timed out")
 }
 
 /// What a refusal says: the `what` of a problem, or the text as it is.

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cluster::command::{self, Envelope};
 use cluster::events::{Code, Note};
 use cluster::{Answer, Command, Ears, Refusal, State, Timing};
-use consensus::{Failure, Options, ProposeError, StartError, Store, Voter};
+use consensus::{
+    Failure, Options, ProposeError, SendError, Sending, StartError, Store, Transport, Voter,
+    VoterId,
+};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use trust::{Caller, Fingerprint, Office, Trust};
@@ -40,6 +43,9 @@ pub enum MessageRefused {
     /// The leader has given the sender up, and hears it again in a moment.
     #[error("the cluster is marking the sender as down")]
     GivenUp,
+    /// See [`Member::stand_aside`].
+    #[error("the node stands aside for a server with newer data")]
+    Aside,
     /// The work broke off.
     #[error("the cluster database service has stopped")]
     Ended,
@@ -57,11 +63,40 @@ struct Inner {
     voter: Voter<State>,
     links: Links,
     once: Once,
+    transport: Arc<Pausable>,
     ears: Mutex<Ears<Fingerprint>>,
     /// Hosts that go on with the cluster as it was before a quorum was forced; people were told.
     apart: Mutex<BTreeSet<Fingerprint>>,
     /// Events that wait for a quorum to note them.
     notes: Mutex<VecDeque<Note>>,
+}
+
+/// The links of the voter, which it does not use while it stands aside.
+#[derive(Debug)]
+struct Pausable {
+    links: Links,
+    until: Mutex<Instant>,
+}
+
+impl Pausable {
+    fn is_paused(&self) -> bool {
+        *self.until.lock() > crate::now()
+    }
+}
+
+impl Transport for Pausable {
+    fn send<'a>(
+        &'a self,
+        to: VoterId,
+        member: &'a consensus::Member,
+        message: Vec<u8>,
+        limit: Duration,
+    ) -> Sending<'a> {
+        match self.is_paused() {
+            true => Box::pin(async { Err(SendError::NotSent(MessageRefused::Aside.to_string())) }),
+            false => Transport::send(&self.links, to, member, message, limit),
+        }
+    }
 }
 
 impl Member {
@@ -82,13 +117,23 @@ impl Member {
             sensitivity: sensitivity.into(),
             ..Options::default()
         };
-        let transport = Arc::new(links.clone());
-        let voter = Voter::start(store, State::default(), transport, options).await?;
+        let transport = Arc::new(Pausable {
+            links: links.clone(),
+            until: crate::now().into(),
+        });
+        let voter = Voter::start(
+            store,
+            State::default(),
+            Arc::clone(&transport) as _,
+            options,
+        )
+        .await?;
         let inner = Inner {
             cluster: cluster.to_owned(),
             voter,
             links,
             once: Once::default(),
+            transport,
             ears: Mutex::default(),
             apart: Mutex::default(),
             notes: Mutex::default(),
@@ -167,12 +212,17 @@ impl Member {
         else {
             return Err(MessageRefused::Stranger);
         };
+        if self.inner.transport.is_paused() {
+            return Err(MessageRefused::Aside);
+        }
         let (name, shown) = (host.to_string(), certificate.to_string());
         // What cannot be read is refused by the voter, in its own words.
         let sender = consensus::sender(&message).ok();
         let (cluster, voter) = sender.unzip();
-        // Who was put out is heard until the others do without its vote: it may lead them there.
-        let votes = |voter| self.inner.voter.members().is_voter(voter);
+        // An evicted node is heard while it still votes or leads. If its leadership transfer were refused, the election
+        // could outlast the leases of all roles.
+        let own = &self.inner.voter;
+        let votes = |voter| own.members().is_voter(voter) || own.state().leader == Some(voter);
         let judge = |state: &State| (state.hears(&name, voter), state.is_barred(&shown));
         let (may_speak, barred) = self.inner.voter.look(judge);
         if !may_speak || barred && !voter.is_some_and(votes) {
@@ -239,6 +289,11 @@ impl Member {
     /// in [`heard`](Self::heard).
     pub fn be_deaf_to(&self, hosts: BTreeSet<Fingerprint>) {
         self.inner.ears.lock().be_deaf_to(hosts);
+    }
+
+    /// Neither sends nor answers consensus messages for a time, so that the others elect another leader.
+    pub fn stand_aside(&self, time: Duration) {
+        *self.inner.transport.until.lock() = crate::now() + time;
     }
 
     /// Ends the voter.

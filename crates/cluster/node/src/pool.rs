@@ -59,10 +59,13 @@ pub struct NewVolume {
 pub enum Source {
     /// Zeros.
     Blank,
-    /// An independent copy of a volume of the same pool, which nothing writes to meanwhile.
+    /// A copy of a volume of the same pool, which nothing writes to meanwhile.
     Volume {
         /// Volume ID.
         id: String,
+        /// It belongs to a template, so Ceph makes an RBD clone. The quota would not count what a changing source keeps.
+        #[serde(default)]
+        template: bool,
     },
     /// An independent copy of a snapshot of a volume of the same pool. Release 30bc503b refuses this.
     Snapshot {

@@ -208,6 +208,7 @@ fn differences(
             .iter()
             .map(|(name, old)| disks.get(name).unwrap_or(old));
         if helper.voter.is_none()
+            && state.service(&name).is_none()
             && !keeps_pool(state, &disks, &name)
             && !all.any(|disk| disk.is_on(&name))
         {

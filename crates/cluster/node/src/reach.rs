@@ -64,6 +64,20 @@ pub(crate) async fn see_san(
     let Some((disk, portals, told)) = disk_of(inner, place) else {
         return Ok(());
     };
+    // A disk with guest reservations reports no wait.
+    if let Some(known) = host
+        .disk_orders(place)
+        .filter(|it| it.keeper.is_some())
+        .map(|it| it.disk.portals)
+        && portals.iter().any(|portal| !known.contains(portal))
+        && !reaches(&known).await
+        && logs_in(inner, &disk).await
+        && !comes_back(&known).await
+    {
+        return Err(failed(
+            "the disk has no working path, but its SAN has new portals",
+        ));
+    }
     let wait = host
         .disk_wait(place)
         .filter(|wait| *wait >= limits::LOGIN_PROBE_AFTER);
@@ -148,6 +162,22 @@ async fn disk_size(inner: &Inner, name: &str) -> Option<u64> {
 }
 
 impl crate::node::Node {
+    /// The role and the portals of each replicated disk that this node uses.
+    #[must_use]
+    pub fn storage_paths(&self) -> Vec<(String, Vec<SocketAddr>)> {
+        let gateways = self.inner.look(cluster::State::storage_gateways);
+        let paths = |place: Place| {
+            let (name, ..) = disk_of(&self.inner, &place)?;
+            let is_replicated =
+                |disk: &cluster::model::Disk| gateways.iter().any(|san| disk.is_on(san));
+            let portals = self.host.disk_orders(&place)?.disk.portals;
+            self.inner
+                .look(|state| state.disks.get(&name).is_some_and(is_replicated))
+                .then_some((place.role, portals))
+        };
+        self.host.found().into_iter().filter_map(paths).collect()
+    }
+
     /// The size that a cluster disk's SAN reports. The disk's owner is not disturbed.
     #[boxed::future]
     pub async fn disk_size(&self, disk: &str) -> Option<u64> {

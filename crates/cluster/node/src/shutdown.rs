@@ -15,12 +15,37 @@ use crate::node::{Inner, Node};
 
 impl Node {
     /// Moves this node's roles to other nodes, and stops in order those that cannot move or that need this host's SAN.
-    /// Returns within [`limits::SHUTDOWN_TIME_MAX`] after the last transfer of VM memory.
+    /// Returns within [`limits::SHUTDOWN_TIME_MAX`] after the last transfer of VM memory or replicated data.
     #[boxed::future]
     pub async fn drain_for_shutdown(&self) {
         let inner = &self.inner;
         let Some(node) = inner.id() else { return };
+        await_catch_up(inner, node).await;
         drain(inner, node).await;
+    }
+}
+
+/// Waits for a limited time while the storage needs this server, but all others run and may soon be ready.
+async fn await_catch_up(inner: &Inner, node: NodeId) {
+    let waiting = |state: &State| {
+        let (.., own) = state
+            .storage_servers()
+            .find(|(id, ..)| *id == node && !state.stopped)?;
+        let others = || state.storage_servers().filter(|(id, ..)| *id != node);
+        let all_run =
+            others().all(|(id, other, _)| other.life != Life::Down && !state.is_shutting_down(id));
+        let is_needed = own.needed || others().any(|(.., status)| status.behind.is_some());
+        (all_run && is_needed).then(|| others().any(|(.., status)| status.catching_up))
+    };
+    let (began, mut last_progress) = (crate::now(), crate::now());
+    while began.elapsed() < limits::SHUTDOWN_CATCH_UP_MAX
+        && last_progress.elapsed() < limits::SHUTDOWN_CATCH_UP_IDLE
+        && let Some(is_progressing) = inner.look(waiting)
+    {
+        if is_progressing && inner.member.voter().read().await.is_ok() {
+            last_progress = crate::now();
+        }
+        sleep(limits::SHUTDOWN_POLL).await;
     }
 }
 

@@ -225,6 +225,12 @@ impl Host {
             Wait::Ended(_) => None,
         }
     }
+
+    /// The orders of a disk's start. It has paths only to their portals.
+    #[must_use]
+    pub fn disk_orders(&self, place: &Place) -> Option<crate::DiskOrders> {
+        self.0.records.get(place)?.orders.disk
+    }
 }
 
 impl From<Refusal> for Trouble {

@@ -185,16 +185,14 @@ impl Family {
 
     /// Starts its first process.
     pub(crate) fn start(&self, command: Command, log: &Path) -> Result<(), Trouble> {
-        Self::spawn(command, log, &self.note)
+        Self::spawn(command, log, Some(&self.note)).map(drop)
     }
 
     /// Starts a second process, which serves the first and is killed with it.
     pub(crate) fn start_companion(&self, command: Command, log: &Path) -> Result<(), Trouble> {
-        Self::spawn(command, log, &self.companion_note())?;
-        if let Some(companion) = self.companion() {
-            // Reaps the process.
-            boxed::spawn(companion.ended());
-        }
+        let companion = Self::spawn(command, log, Some(&self.companion_note()))?;
+        // Reaps the process.
+        boxed::spawn(companion.ended());
         Ok(())
     }
 
@@ -207,15 +205,17 @@ impl Family {
         self.note.with_added_extension("~companion")
     }
 
-    fn spawn(mut command: Command, log: &Path, path: &Path) -> Result<(), Trouble> {
-        let mut run = || -> io::Result<()> {
+    fn spawn(mut command: Command, log: &Path, path: Option<&Path>) -> Result<Process, Trouble> {
+        let mut run = || -> io::Result<Process> {
             let file = log::open(log)?;
             let child = command.stdout(file.try_clone()?).stderr(file).spawn()?;
             let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
             let first = Process::of(pid).ok_or(io::ErrorKind::NotFound)?;
-            // Without the note it would not be known for the first one, and be ended.
-            let note = serde_json::to_vec(&first).map_err(io::Error::other)?;
-            fs::write(path, note)
+            if let Some(path) = path {
+                // Without the note it would not be known for the first one, and be ended.
+                fs::write(path, serde_json::to_vec(&first).map_err(io::Error::other)?)?;
+            }
+            Ok(first)
         };
         run().map_err(|source| Trouble::Run {
             program: command.get_program().to_string_lossy().into_owned(),
@@ -308,6 +308,14 @@ impl Family {
             .filter_map(|entry| Process::of(entry.pid));
         members.filter(|one| one.is_alive()).collect()
     }
+}
+
+/// Starts a command of [`Family::command`], whose process is killed with that family. The caller records the process.
+pub(crate) fn start_helper(command: Command, log: &Path) -> Result<Process, Trouble> {
+    let helper = Family::spawn(command, log, None)?;
+    // Reaps the process.
+    boxed::spawn(helper.ended());
+    Ok(helper)
 }
 
 /// Some processes by their names and numbers.

@@ -3,6 +3,7 @@
 pub(crate) mod devices;
 pub(crate) mod memory;
 mod platform;
+mod relay;
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -24,7 +25,7 @@ use vm::{Monitor, Setup, growth, moves};
 
 use crate::host::Shared;
 use crate::tool;
-use crate::{Trouble, limits, passed, program, wall};
+use crate::{Trouble, limits, program, wall};
 
 /// The socket of the disk for its memory.
 const MEMORY: &str = "memory.sock";
@@ -98,6 +99,7 @@ impl<'a> Guest<'a> {
             host.records.add(self.place, |record| {
                 (record.paused, record.idle) = (false, false);
                 record.transfer = None;
+                record.relays.clear();
             })?;
             let qemu = tool::find("qemu-system-x86_64", "qemu-system-x86")?;
             let directory = self.directory(host);
@@ -112,7 +114,7 @@ impl<'a> Guest<'a> {
                 name: &self.place.role,
                 machine: self.machine,
                 disks: &self.disks(host, &directory)?,
-                passed: &passed::lend(host, self.place, self.machine, &directory).await?,
+                passed: &self.logins(host).await?,
                 taps: &taps,
                 uefi: uefi.as_ref(),
                 accelerator,
@@ -229,6 +231,7 @@ impl<'a> Guest<'a> {
     pub(crate) async fn look(self, host: &Shared, thorough: bool) -> Result<(), Trouble> {
         program::alive(host, self.place)?;
         self.check_tpm(host)?;
+        self.check_relays(host)?;
         self.recover_transfer(host).await?;
         self.cancel_save(host).await?;
         if thorough {

@@ -5,15 +5,13 @@
 //! files in memory that root alone reads; QEMU gets a copy of the secret in its own directory. It opens this
 //! disk alone, and that by the name of this machine on this node: a guest that breaks out has no node's, and no other machine's.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use cluster::Place;
 use cluster::machine::Machine;
 use secrecy::ExposeSecret;
 use vm::login::{self, StoredLogin};
-use vm::passed::secret_file;
 
 use crate::disk::{Disks, not_ours};
 use crate::host::Shared;
@@ -89,24 +87,7 @@ impl<'a> Passed<'a> {
     }
 }
 
-/// What the QEMU of a machine is told of its disks of this kind, by their numbers. Their secrets go into its directory.
-pub(crate) async fn lend(
-    host: &Shared,
-    place: &Place,
-    machine: &Machine,
-    directory: &Path,
-) -> Result<BTreeMap<u8, vm::Passed>, Trouble> {
-    let mut all = BTreeMap::new();
-    for drive in machine.drives.iter().filter(|one| one.reservations) {
-        let noted = host.records.device(place, &drive.on)?;
-        let secret = directory.join(secret_file(drive.number));
-        let prepared = login::prepare(&noted, &secret).await;
-        all.insert(drive.number, prepared.map_err(Trouble::Record)?);
-    }
-    Ok(all)
-}
-
-/// Where the QEMU of a machine logs in to its disks of this kind.
+/// The addresses that a VM's user connects to for these disks: their portals and their relays.
 pub(crate) fn portals(
     host: &Shared,
     place: &Place,
@@ -116,6 +97,9 @@ pub(crate) fn portals(
     for drive in machine.drives.iter().filter(|one| one.reservations) {
         let noted = host.records.device(place, &drive.on)?;
         all.extend(StoredLogin::load(&noted).map_err(Trouble::Record)?.portals);
+    }
+    if let Some(record) = host.records.get(place) {
+        all.extend(record.relays.iter().map(|(address, _)| *address));
     }
     Ok(all)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use atomic_file::AtomicFile;
@@ -38,6 +39,9 @@ pub(crate) struct Record {
     /// The unfinished save or load of a VM's memory.
     #[serde(default)]
     pub(crate) transfer: Option<Transfer>,
+    /// The address and process of each iSCSI relay of a VM.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) relays: Vec<(SocketAddr, Process)>,
 }
 
 /// All of a host: in memory, and in a file each.
@@ -117,11 +121,18 @@ impl Records {
     pub(crate) fn begin(&self, orders: &Orders) -> Result<(), Trouble> {
         let before = self.get(&orders.place);
         let mut orders = orders.clone();
-        // A disk keeps its claim when its VM returns from a failed migration.
+        // A disk keeps its claim and its paths when its VM returns from a failed migration.
         if let Some(disk) = &mut orders.disk {
             disk.epoch = disk
                 .epoch
                 .or_else(|| before.as_ref()?.orders.disk.as_ref()?.epoch);
+            if let Some(old) = before
+                .as_ref()
+                .filter(|it| it.runs)
+                .and_then(|it| it.orders.disk.as_ref())
+            {
+                disk.disk.portals.clone_from(&old.disk.portals);
+            }
         }
         self.put(Record {
             boot: self.boot.clone(),
@@ -131,6 +142,10 @@ impl Records {
             idle: before.as_ref().is_some_and(|record| record.idle),
             enclosed: before.as_ref().and_then(|record| record.enclosed),
             transfer: before.as_ref().and_then(|record| record.transfer.clone()),
+            relays: before
+                .as_ref()
+                .map(|record| record.relays.clone())
+                .unwrap_or_default(),
             device: before.and_then(|record| record.device),
         })
     }

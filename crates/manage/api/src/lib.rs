@@ -64,6 +64,7 @@ pub mod sign_in;
 pub mod site;
 pub mod snapshot;
 pub mod snapshot_export;
+pub mod storage;
 pub mod task;
 pub mod view;
 pub mod vm_backups;

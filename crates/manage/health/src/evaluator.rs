@@ -268,7 +268,13 @@ impl Evaluator {
             }
         };
         if node.is_some() {
-            let checks = (self.sources.cluster_checks)().into_iter();
+            let checks = (self.sources.cluster_checks)();
+            if checks.iter().any(|check| check.name == "replicas-unknown") {
+                findings.unknown.extend(
+                    ["replicas-unavailable", "replicas-missing", "replicas-ceph"].map(Group::name),
+                );
+            }
+            let checks = checks.into_iter();
             findings.checks.extend(checks.map(|check| HealthCheck {
                 scope: CheckScope::Cluster,
                 ..check

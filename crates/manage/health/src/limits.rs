@@ -124,6 +124,13 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
             (5, 3)
         }
         "role-failed" => (5, 9),
+        "replicas-unknown" | "replicas-change" | "replicas-agent" => (45, 3),
+        "replicas-unavailable"
+        | "replicas-missing"
+        | "replicas-host"
+        | "replicas-disk"
+        | "replicas-monitors"
+        | "replicas-ceph" => (11, 5),
         "ceph-slow" | "ceph-pool-unknown" | "rbd-image-unknown" | "lun-unavailable" => (11, 3),
         "certificate-unreadable" | "gateway-unlinked" | "gateway-settings" => (7, 3),
         "ceph-unreachable" | "gateway-down" | "gateway-unauthorized" => (3, 3),

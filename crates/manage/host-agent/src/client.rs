@@ -24,6 +24,7 @@ pub(crate) enum Request {
     Mount(NewMount),
     Unmount(String),
     GiveDirectory(PathBuf),
+    Storage(Value),
     Doctor { role: ServiceRole, fix: bool },
 }
 
@@ -108,6 +109,11 @@ impl Agent {
     /// Gives a new or empty directory below `/srv`, `/mnt` or `/media` to the SAN.
     pub fn give_directory(&self, path: PathBuf) -> Result<()> {
         self.ask(&Request::GiveDirectory(path))
+    }
+
+    /// Sends a request about the replicated storage.
+    pub fn storage(&self, request: Value) -> Result<Value> {
+        self.exchange(&Request::Storage(request))
     }
 
     /// Runs `sanctum doctor`.

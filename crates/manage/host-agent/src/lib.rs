@@ -10,7 +10,8 @@ mod limits;
 mod mounts;
 mod network;
 mod server;
-mod tool;
+pub mod tool;
 
 pub use client::Agent;
-pub use server::serve;
+pub use mounts::disk::{check_unused, describe, is_local};
+pub use server::{StorageHandler, serve};

@@ -27,13 +27,13 @@ pub(crate) const TRANSFER_TIME: Duration = Duration::from_secs(5);
 pub(crate) const RESPONSE_TIME: Duration = Duration::from_secs(115);
 
 /// Largest request.
-pub(crate) const REQUEST_BYTES_MAX: u64 = 64 << 10;
+pub(crate) const REQUEST_BYTES_MAX: u64 = 128 << 10;
 
 /// Largest output of a tool.
 pub(crate) const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
 /// Requests that are served at once. Others wait in the socket's queue.
-pub(crate) const WORKERS: usize = 8;
+pub(crate) const WORKERS: usize = 32;
 
 /// Files that `/etc/network/interfaces` may include.
 pub(crate) const FILES_MAX: usize = 256;

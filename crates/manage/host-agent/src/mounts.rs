@@ -2,7 +2,7 @@
 //!
 //! A mount point belongs to root. So while its disk is missing, the SAN cannot fill the system disk instead.
 
-mod disk;
+pub(crate) mod disk;
 mod fstab;
 mod share;
 

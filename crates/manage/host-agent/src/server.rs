@@ -15,22 +15,30 @@ use crate::mounts::{self, Mounts};
 use crate::network::Network;
 use crate::{limits, tool};
 
+/// Performs a request about the replicated storage. The flag says whether the client is root.
+pub type StorageHandler = dyn Fn(Value, bool) -> Result<Value> + Sync;
+
 /// Undoes a network change that a crash has left unconfirmed, calls `ready`, and serves requests.
 ///
 /// `data_dir` is beside the data directories of the services, whose owners are the clients.
-pub fn serve(data_dir: &Path, socket: &Path, ready: impl FnOnce()) -> io::Result<()> {
+pub fn serve(
+    data_dir: &Path,
+    socket: &Path,
+    ready: impl FnOnce() -> Box<StorageHandler>,
+) -> io::Result<()> {
     let lock = fs::File::open(data_dir)?;
     lock.try_lock()
         .map_err(|_| io::Error::other("another host agent is running"))?;
-    let server = Server {
-        network: Network::open(data_dir),
-        mounts: Mounts::new(data_dir),
-        data_dir,
-    };
+    let network = Network::open(data_dir);
     let _ = fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
     fs::set_permissions(socket, fs::Permissions::from_mode(0o666))?;
-    ready();
+    let server = Server {
+        network,
+        mounts: Mounts::new(data_dir),
+        data_dir,
+        storage: ready(),
+    };
     thread::scope(|scope| {
         for _ in 0..limits::WORKERS {
             scope.spawn(|| {
@@ -51,6 +59,7 @@ struct Server<'a> {
     network: Network,
     mounts: Mounts,
     data_dir: &'a Path,
+    storage: Box<StorageHandler>,
 }
 
 /// What a client may do. Any client may read the network configuration, and run the checks.
@@ -101,11 +110,11 @@ impl Server<'_> {
         // The parser's message can quote a password.
         let request = serde_json::from_slice(&bytes)
             .map_err(|_| problem!(InvalidRequest, "the host agent cannot decode the request"));
-        let response = request.and_then(|request| self.perform(request, rights));
+        let response = request.and_then(|request| self.perform(request, rights, user == 0));
         connection.write_all(&serde_json::to_vec(&response)?)
     }
 
-    fn perform(&self, request: Request, rights: Rights) -> Result<Value> {
+    fn perform(&self, request: Request, rights: Rights, is_root: bool) -> Result<Value> {
         let san = || {
             self.owner(ServiceRole::San)
                 .ok_or_else(|| problem!(Refused, "this host has no SAN"))
@@ -114,6 +123,7 @@ impl Server<'_> {
             Request::Change(_)
             | Request::Confirm(_)
             | Request::Undo(_)
+            | Request::Storage(_)
             | Request::Doctor { fix: true, .. }
                 if !rights.host =>
             {
@@ -132,6 +142,7 @@ impl Server<'_> {
                 return Err(problem!(Forbidden, "only a SAN uses disks and shares")
                     .next("send the request to a SAN"));
             }
+            Request::Storage(request) => (self.storage)(request, is_root)?,
             Request::Network => json!(self.network.view()?),
             Request::Change(change) => json!(self.network.change(&change)?),
             Request::Confirm(id) => json!(self.network.confirm(id)?),

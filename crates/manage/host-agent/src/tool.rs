@@ -14,12 +14,13 @@ use crate::limits;
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Whether a program is installed.
-pub(crate) fn exists(program: &str) -> bool {
+pub fn exists(program: &str) -> bool {
     PATH.split(':')
         .any(|directory| Path::new(directory).join(program).exists())
 }
 
-pub(crate) fn command(program: &str, arguments: &[&str]) -> Command {
+/// A command with a clean environment.
+pub fn command(program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(program);
     command
         .args(arguments)
@@ -30,10 +31,14 @@ pub(crate) fn command(program: &str, arguments: &[&str]) -> Command {
 }
 
 /// Runs a program, whatever its exit status.
-pub(crate) fn output(command: Command) -> Result<process::Output> {
+pub fn output(command: Command) -> Result<process::Output> {
+    output_within(limits::TOOL_TIME, command)
+}
+
+fn output_within(time: Duration, command: Command) -> Result<process::Output> {
     let program = command.get_program().display().to_string();
     let limits = process::limits::Limits {
-        time: limits::TOOL_TIME,
+        time,
         output_bytes: limits::OUTPUT_BYTES_MAX,
         kill_time: limits::TRANSFER_TIME,
     };
@@ -42,8 +47,13 @@ pub(crate) fn output(command: Command) -> Result<process::Output> {
 }
 
 /// The standard output of a program that must succeed.
-pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String> {
-    let output = output(command(program, arguments))?;
+pub fn run(program: &str, arguments: &[&str]) -> Result<String> {
+    run_within(limits::TOOL_TIME, program, arguments)
+}
+
+/// [`run`] with another time limit.
+pub fn run_within(time: Duration, program: &str, arguments: &[&str]) -> Result<String> {
+    let output = output_within(time, command(program, arguments))?;
     match output.status.success() {
         true => Ok(output.stdout),
         false => Err(problem!(
@@ -55,7 +65,7 @@ pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String> {
 }
 
 /// The text of a file, or `None` if it does not exist.
-pub(crate) fn read(path: &Path) -> Result<Option<String>> {
+pub fn read(path: &Path) -> Result<Option<String>> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         text => text
@@ -65,7 +75,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<String>> {
 }
 
 /// The entries of a directory, sorted. A missing directory has none.
-pub(crate) fn list(directory: &Path) -> Vec<PathBuf> {
+pub fn list(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut paths = Vec::from_iter(entries.map(|entry| entry.path()));
     paths.sort();
@@ -73,7 +83,7 @@ pub(crate) fn list(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Durably replaces a file, or deletes it. An existing file keeps its mode, and a link keeps pointing to it.
-pub(crate) fn write(path: &Path, text: Option<&str>, new_mode: u32) -> Result<()> {
+pub fn write(path: &Path, text: Option<&str>, new_mode: u32) -> Result<()> {
     let directory = path.parent().unwrap_or(path);
     let result = match text {
         Some(text) => fs::create_dir_all(directory).and_then(|()| {
@@ -92,8 +102,9 @@ pub(crate) fn write(path: &Path, text: Option<&str>, new_mode: u32) -> Result<()
     result.map_err(|error| problem!(Refused, "cannot write {}: {error}", path.display()))
 }
 
+/// The monotonic clock.
 #[expect(clippy::disallowed_methods, reason = "the agent has no runtime")]
-pub(crate) fn now() -> Instant {
+pub fn now() -> Instant {
     Instant::now()
 }
 
@@ -102,7 +113,7 @@ pub(crate) fn now() -> Instant {
     clippy::disallowed_methods,
     reason = "it polls the kernel within a bound"
 )]
-pub(crate) fn poll(limit: Duration, mut check: impl FnMut() -> Result<()>) -> Result<()> {
+pub fn poll(limit: Duration, mut check: impl FnMut() -> Result<()>) -> Result<()> {
     let start = now();
     loop {
         match check() {

@@ -133,6 +133,13 @@ fn node_view(state: &State, id: NodeId, node: &Known, free: Option<&u64>) -> Nod
         (Life::Up, NodeWish::Active) => "up",
         (Life::Up, NodeWish::Paused) => "paused",
         (Life::Up, NodeWish::Drained) if state.roles.values().any(needs) => "draining",
+        (Life::Up, NodeWish::Drained)
+            if state
+                .storage_servers()
+                .any(|(server, _, status)| server == id && !status.released) =>
+        {
+            "draining"
+        }
         (Life::Up, NodeWish::Drained) => "drained",
     };
     NodeView {

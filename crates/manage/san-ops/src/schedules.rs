@@ -252,7 +252,7 @@ pub(crate) async fn preview(ops: &SanOps, schedule: &Schedule) -> Result<Vec<Exp
         ScheduleJob::Verify => Ok(Vec::new()),
         ScheduleJob::Backup => Box::pin(backups::expiring(ops, schedule)).await,
         ScheduleJob::Snapshot => {
-            let expired = snapshot_job::expired(ops, schedule, &schedule.keep).await;
+            let expired = snapshot_job::expired(ops, schedule, &schedule.keep).await?;
             let expiring = expired.into_iter().map(|snapshot| Expiring {
                 device: snapshot.device,
                 name: snapshot.name,

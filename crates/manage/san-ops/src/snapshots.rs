@@ -53,6 +53,13 @@ pub(crate) async fn refresh(admin: &Admin) {
     }
 }
 
+/// Like [`refresh`] for `devices`, but fails if the result is unknown.
+pub(crate) async fn check_files(admin: &Admin, devices: Vec<String>) -> Result<()> {
+    let service = service(admin)?.clone();
+    let checked = admin.ask(async move { service.check_snapshot_files(&devices).await });
+    checked.await.map_err(|error| problem(&error))
+}
+
 pub(crate) fn find(admin: &Admin, device: &str, name: &str) -> Result<SnapshotInfo> {
     service(admin)?
         .snapshot(device, name)

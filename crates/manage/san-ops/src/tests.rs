@@ -467,7 +467,10 @@ fn create_grow_and_delete_a_volume() {
         Box::pin(create_volume(
             ops,
             "00000000000000000000000000000002",
-            Source::Volume { id: VOLUME.into() },
+            Source::Volume {
+                id: VOLUME.into(),
+                template: false,
+            },
         )) as Started
     };
     Operation {

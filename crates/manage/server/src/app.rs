@@ -35,6 +35,8 @@ pub struct Inner {
     san: SanOps,
     /// The operations on VMs and pool disks.
     pub(crate) vms: VmOps,
+    /// The operations on the replicated storage.
+    pub(crate) storage: storage_ops::StorageOps,
     /// The addresses that have an HTTPS listener.
     pub(crate) bound: Bound,
     /// I/O history of the devices.
@@ -60,6 +62,7 @@ impl App {
             host.node().map(vm_ops::Node::new)
         });
         Self(Arc::new(Box::new(Inner {
+            storage: storage_ops::StorageOps::new(san.clone()),
             san,
             vms,
             validator,
@@ -75,6 +78,7 @@ impl App {
     pub(crate) fn resume_tasks(&self) {
         san_ops::resume_tasks(self);
         vm_ops::resume_tasks(&self.vms);
+        storage_ops::resume_tasks(&self.storage);
         self.tasks().resume(|goal: cluster_ops::outcome::Goal, _| {
             let checked = goal.check(self.cluster().clone());
             Box::pin(async { checked.await.map_err(host_ops::cluster_problem) })
@@ -89,6 +93,7 @@ impl App {
         self.resume_tasks();
         tokio::join!(
             san_ops::follow(self.san.clone()),
+            storage_ops::follow(self.storage.clone()),
             host_ops::site::follow(HostOps::clone(&self)),
             host_ops::site::backup::follow(HostOps::clone(&self)),
             vm_ops::follow(self.vms.clone(), self.cluster().clone())

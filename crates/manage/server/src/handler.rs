@@ -121,6 +121,7 @@ context! {
     [SanOps] = |input| Ok(Self::clone(&input.app));
     [VmOps] = |input| Ok(input.app.vms.clone());
     [std::sync::Arc<host_ops::validator::Validator>] = |input| Ok(input.app.validator.clone());
+    [storage_ops::StorageOps] = |input| Ok(input.app.storage.clone());
     [By] = |input| input.head();
     [Page] = |input| Ok(input.head::<Params<Self>>()?.0);
     [HeaderMap] = |input| Ok(input.parts.headers.clone());

@@ -29,6 +29,7 @@ mod settings;
 mod sign_in;
 mod site;
 pub(crate) mod status;
+mod storage;
 mod targets;
 mod tasks;
 mod uploads;
@@ -54,6 +55,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(maintenance::routes())
         .merge(recovery::routes())
         .merge(site::routes())
+        .merge(storage::routes())
         .merge(validation::routes())
         .wrap(|router| router.layer(from_fn(run_to_completion)).layer(record));
     let branch = branch::routes().wrap(|router| router.layer(from_fn(run_to_completion)));

@@ -26,6 +26,7 @@ pub async fn follow_health(app: App) {
                 [
                     vm_ops::checks(&app.vms),
                     former_nodes(&app),
+                    storage_ops::checks(&app.storage),
                     Vec::from_iter(host_ops::site::backup::check(&app)),
                 ]
                 .concat()

@@ -188,7 +188,10 @@ fn draft(
                     name,
                 }
             } else {
-                Source::Volume { id: volume.id }
+                Source::Volume {
+                    id: volume.id,
+                    template: machine.template,
+                }
             };
             disks.insert(name.clone(), (volume.size, content));
             pool.get_or_insert(volume.pool);

@@ -8,19 +8,22 @@ use zeroize::Zeroizing;
 
 use crate::calls::Calls;
 use crate::config_file;
+use crate::daemon::Daemon;
 use crate::error::Error;
 use crate::limits::CONNECT_TIMEOUT;
 use crate::pool::Pool;
 use crate::sys::{Cluster, Library};
 
 /// These override ceph.conf and the monitors' configuration database.
-const OPTIONS: [(&str, &str); 14] = [
+const OPTIONS: [(&str, &str); 15] = [
     ("rbd_cache", "false"),
     ("rbd_non_blocking_aio", "true"),
     // A write's buffer is reused as soon as the write completes.
     ("rbd_disable_zero_copy_writes", "true"),
     // The caller blocklists first, with a longer expiry than librbd's.
     ("rbd_blocklist_on_break_lock", "false"),
+    // A removed image stays in the trash until its last clone is removed.
+    ("rbd_move_parent_to_trash_on_remove", "true"),
     // A write that timed out could still land after its retry.
     ("rados_osd_op_timeout", "0"),
     ("rados_mon_op_timeout", "10"),
@@ -110,6 +113,24 @@ impl Client {
         let cluster = Arc::clone(&self.cluster);
         let outcome = self.calls.run(move || cluster.command(&command));
         outcome.map_err(|errno| Error::new("query the Ceph monitors".to_owned(), errno))
+    }
+
+    /// Runs an administrative command, given as JSON. An error has Ceph's explanation.
+    pub fn administer(
+        &self,
+        to: Daemon,
+        command: String,
+        input: Vec<u8>,
+    ) -> std::io::Result<Vec<u8>> {
+        let (cluster, error) = (Arc::clone(&self.cluster), std::io::Error::from_raw_os_error);
+        let outcome = self
+            .calls
+            .run(move || cluster.send(&to, &command, &input))
+            .map_err(error)?;
+        outcome.map_err(|(errno, text)| match text.trim() {
+            "" => error(errno),
+            text => std::io::Error::new(error(errno).kind(), text),
+        })
     }
 
     /// Fetches the newest OSD map. An OSD then learns the current blocklist before it serves this client.

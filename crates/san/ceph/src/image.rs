@@ -303,6 +303,11 @@ impl Image {
         Ok(all.into_iter().map(|(_, name)| name).collect())
     }
 
+    /// Like [`Self::snapshots`], without the removed snapshots.
+    pub fn live_snapshots(&self) -> Result<Vec<String>, Error> {
+        self.run("list the snapshots of", OpenImage::live_snapshots)
+    }
+
     /// The snapshots that lack their object map, among those whose names start with `prefix`. On a full pool, librbd
     /// creates such a snapshot without an error, but then cannot open, clone or restore it.
     pub fn unusable_snapshots(&self, prefix: &str) -> Result<Vec<String>, Error> {

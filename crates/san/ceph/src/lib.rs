@@ -21,6 +21,7 @@ pub mod limits;
 mod calls;
 mod client;
 mod config_file;
+mod daemon;
 mod error;
 mod image;
 mod pool;
@@ -30,6 +31,7 @@ mod undo_log;
 
 pub use calls::block_on;
 pub use client::{Client, library_version};
+pub use daemon::Daemon;
 pub use error::Error;
 pub use image::{Image, Precision};
 pub use pool::{Pool, lun_object};

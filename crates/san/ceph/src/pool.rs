@@ -15,6 +15,19 @@ pub fn lun_object(image_id: &str) -> String {
     format!("sanctum.lun.{image_id}")
 }
 
+/// Whether a value of the object `rbd_trash` describes a removed image whose name starts with `prefix`.
+/// An image that an administrator has moved to the trash does not count.
+fn is_removed(entry: &[u8], prefix: &str) -> bool {
+    const SOURCE_REMOVING: u8 = 3;
+    const SOURCE_PARENT: u8 = 4;
+    const STATE_MOVING: u8 = 1;
+    // The fields are a header (6 bytes), the source, the name's length (4 bytes), the name, two times and the state.
+    let name = entry.get(11..).unwrap_or_default();
+    matches!(entry.get(6), Some(&(SOURCE_REMOVING | SOURCE_PARENT)))
+        && name.starts_with(prefix.as_bytes())
+        && entry.last() != Some(&STATE_MOVING)
+}
+
 /// An open pool. All methods block.
 #[derive(Clone, Debug)]
 pub struct Pool {
@@ -80,7 +93,7 @@ impl Pool {
         outcome.map_err(|errno| Error::of_image("create", self.spec(name), errno))
     }
 
-    /// Creates a copy-on-write clone. The snapshot can be removed afterwards, but its image cannot.
+    /// Creates a copy-on-write clone. The snapshot can be removed afterwards.
     pub fn clone_image(&self, parent: &str, snapshot: &str, name: &str) -> Result<(), Error> {
         let context = Arc::clone(&self.context);
         let [parent, snapshot, image] = [parent, snapshot, name].map(str::to_owned);
@@ -99,12 +112,20 @@ impl Pool {
     }
 
     /// Removes an image, its undo log and its [`lun_object`]. The image must be closed and have no snapshots.
+    /// An image with clones stays in the trash until its last clone is removed.
     #[expect(
         clippy::disallowed_methods,
         reason = "Ceph does not report when the last handle closes"
     )]
     pub fn remove_image(&self, name: &str) -> Result<(), Error> {
-        let id = self.open_image(name, true)?.id()?;
+        let id = match self.open_image(name, true) {
+            // An interrupted creation can leave an image that does not open. A running creation gets time to end.
+            Err(Error::NoImage { .. }) => {
+                std::thread::sleep(REMOVE_INTERVAL * REMOVE_ATTEMPTS);
+                None
+            }
+            opened => Some(opened?.id()?),
+        };
         self.create_trash()?;
         let (context, image) = (Arc::clone(&self.context), name.to_owned());
         let outcome = block_on(self.calls.spawn(move || {
@@ -117,15 +138,38 @@ impl Pool {
             context.remove_image(&image)
         }));
         // librbd can also report ENOENT for an image that it has failed to delete.
-        if outcome == Err(libc::ENOENT) && self.open_image(name, true)?.id()? == id {
+        if outcome == Err(libc::ENOENT) && Some(self.open_image(name, true)?.id()?) == id {
             return Err(Error::new(
                 format!("delete RBD image {}", self.spec(name)),
                 libc::EIO,
             ));
         }
         outcome.map_err(|errno| Error::of_image("delete", self.spec(name), errno))?;
-        self.remove_object(&undo_object(&id))?;
-        self.remove_object(&lun_object(&id))
+        id.map_or(Ok(()), |id| self.remove_state(&id))
+    }
+
+    /// Frees the removed images whose names start with `prefix`, unless they have clones. librbd leaves such images
+    /// in the trash after a crash, or if their last clones are removed concurrently.
+    pub fn purge_trash(&self, prefix: &str) -> Result<(), Error> {
+        let mut result = Ok(());
+        for (key, entry) in &self.read_map("rbd_trash")? {
+            if let Some(id) = key.strip_prefix("id_")
+                && is_removed(entry, prefix)
+            {
+                let (context, image) = (Arc::clone(&self.context), id.to_owned());
+                match block_on(self.calls.spawn(move || context.remove_from_trash(&image))) {
+                    Ok(()) | Err(libc::ENOTEMPTY) => self.remove_state(id)?,
+                    Err(libc::ENOENT) => {}
+                    Err(errno) => result = Err(Error::of_image("purge", self.spec(id), errno)),
+                }
+            }
+        }
+        result
+    }
+
+    fn remove_state(&self, id: &str) -> Result<(), Error> {
+        self.remove_object(&undo_object(id))?;
+        self.remove_object(&lun_object(id))
     }
 
     /// Opens an image. A read-only handle cannot take or inspect the lock, and sees no later resize or snapshot.

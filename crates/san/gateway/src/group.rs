@@ -123,6 +123,8 @@ pub(crate) struct State {
     pub(crate) slots: BTreeMap<String, Slot>,
     pub(crate) instance: Option<Arc<Instance>>,
     pub(crate) lease: Option<Instant>,
+    /// When the lease last began after a gap.
+    pub(crate) lease_since: Option<Instant>,
     pub(crate) table: Arc<Table>,
     /// The table was read after this time.
     pub(crate) read_after: Option<Instant>,

@@ -24,6 +24,14 @@ impl Drop for Running {
     }
 }
 
+impl State {
+    fn note_lease(&mut self) {
+        if !self.has_lease() {
+            self.lease_since = Some(now());
+        }
+    }
+}
+
 impl Group {
     /// Runs one instance after another, until the gateway has left the group.
     pub(crate) async fn stay_member(self: Arc<Self>) {
@@ -143,6 +151,7 @@ impl Group {
                 }
                 state.open_after = state.open_after.max(state.removed_lease());
                 state.revision += u64::from(table.gateways != state.table.gateways);
+                state.note_lease();
                 (state.instance, state.lease) = (Some(Arc::clone(instance)), Some(lease));
                 (state.table, state.latency) = (Arc::clone(&table), now() - began);
                 state.read_after = Some(began);

@@ -37,13 +37,7 @@ impl Group {
             let (path, remote) = self.path(&state, id, slot);
             rerouted |= shared.reroute(path, now());
             if let Path::None { unavailable } = path {
-                // An owner with the usual lease would be evicted by then, so only the link is down.
-                let is_alive = state.has_lease()
-                    && state
-                        .table
-                        .owner_of(id)
-                        .is_some_and(|it| it.extension.is_zero());
-                shared.set_hold(if unavailable && is_alive {
+                shared.set_hold(if unavailable && is_owner_alive(&state, id) {
                     HOLD_WITHOUT_LINK
                 } else {
                     lun::limits::HOLD_TIME_MAX
@@ -129,6 +123,18 @@ impl Group {
             None,
         )
     }
+}
+
+/// Whether a dead owner would be evicted within [`HOLD_WITHOUT_LINK`]. A stall of Ceph delays the eviction.
+fn is_owner_alive(state: &State, id: &str) -> bool {
+    state.has_lease()
+        && state
+            .lease_since
+            .is_some_and(|since| now() > since + HOLD_WITHOUT_LINK)
+        && state
+            .table
+            .owner_of(id)
+            .is_some_and(|it| it.extension.is_zero())
 }
 
 fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {

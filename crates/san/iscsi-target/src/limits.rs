@@ -129,6 +129,8 @@ pub const SPACE_LOOK: Duration = Duration::from_secs(10);
 pub const SNAPSHOT_DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Timeout for the disk checks before a snapshot listing, and for canceling snapshot operations at shutdown.
 pub const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Timeout for the check of snapshot files before a retention policy is applied.
+pub const SNAPSHOT_CHECK_MAX: Duration = Duration::from_secs(20);
 /// Devices in one consistency group.
 pub const SNAPSHOT_GROUP_MAX: usize = 64;
 /// Longest pause of an RBD device's I/O for a snapshot. Then the snapshot fails and I/O continues.

@@ -5,12 +5,13 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use boxed::JoinHandle;
 use lun::{BarrierRequest, LogicalUnit};
 use parking_lot::Mutex;
 use scsi::change::Selector;
 use scsi::{Attention, Figures};
+use tokio::time::{Instant, timeout_at};
 
 use crate::apply::blocking;
 use crate::limits;
@@ -24,8 +25,8 @@ type FileSystem = (u32, u32);
 /// State of the periodic check.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceWatch {
-    /// File systems that are being checked.
-    asked: Mutex<HashSet<FileSystem>>,
+    /// Locked while the file system is being checked.
+    checks: Mutex<HashMap<FileSystem, Arc<tokio::sync::Mutex<()>>>>,
     /// File systems whose image files are being checked.
     pub(crate) image_checks: Arc<Mutex<HashSet<FileSystem>>>,
     /// The last result for each device that has snapshots.
@@ -38,13 +39,37 @@ impl Service {
     /// Ends with the service.
     pub(crate) async fn watch_space(inner: Weak<Inner>) {
         while let Some(inner) = inner.upgrade() {
-            Self { inner }.look_at_space();
+            Self { inner }.look_at_space(None, Duration::ZERO).await;
             tokio::time::sleep(limits::SPACE_LOOK).await;
         }
     }
 
-    /// Starts one task for each file system that has thin images or snapshots.
-    pub(crate) fn look_at_space(&self) -> Vec<JoinHandle<()>> {
+    /// Checks each file system on which `devices` (default: all) have thin images or snapshots. Returns whether all
+    /// checks ended within `wait`; those that have begun continue.
+    #[boxed::future]
+    pub(crate) async fn look_at_space(&self, devices: Option<&[String]>, wait: Duration) -> bool {
+        let deadline = Instant::now() + wait;
+        let start = |(place, units)| {
+            let lock = Arc::clone(self.inner.space.checks.lock().entry(place).or_default());
+            let inner = Arc::downgrade(&self.inner);
+            boxed::spawn(async move {
+                // A check that is already running may have missed a change.
+                let _guard = timeout_at(deadline, lock.lock()).await.ok()?;
+                Self::check_space(inner, units).await
+            })
+        };
+        for check in Vec::from_iter(self.file_systems(devices).into_iter().map(start)) {
+            if !matches!(timeout_at(deadline, check).await, Ok(Ok(Some(())))) {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn file_systems(
+        &self,
+        devices: Option<&[String]>,
+    ) -> HashMap<FileSystem, Vec<Arc<LogicalUnit>>> {
         let (exports, watch) = (self.shared().exports.load(), &self.inner.space);
         let has_snapshots = |name: &String| {
             exports
@@ -55,20 +80,18 @@ impl Service {
         watch.snapshots.lock().retain(|name, _| has_snapshots(name));
         let mut lying: HashMap<FileSystem, Vec<Arc<LogicalUnit>>> = HashMap::new();
         for unit in exports.units.values() {
-            if unit.counters.space().is_some() || snapshot::has_any(unit) {
+            if devices.is_none_or(|names| names.contains(&unit.name))
+                && (unit.counters.space().is_some() || snapshot::has_any(unit))
+            {
                 // Block devices have no file; their snapshots are all in the data directory.
                 let place = unit.file().map_or((0, 0), |file| file.file_system());
                 lying.entry(place).or_default().push(Arc::clone(unit));
             }
         }
-        lying.retain(|place, _| watch.asked.lock().insert(*place));
-        let start = |(place, units)| {
-            boxed::spawn(Self::check_space(Arc::downgrade(&self.inner), place, units))
-        };
-        lying.into_iter().map(start).collect()
+        lying
     }
 
-    async fn check_space(inner: Weak<Inner>, place: FileSystem, units: Vec<Arc<LogicalUnit>>) {
+    async fn check_space(inner: Weak<Inner>, units: Vec<Arc<LogicalUnit>>) -> Option<()> {
         let measure = |unit: Arc<LogicalUnit>| {
             if let Some(disk) = unit.disk() {
                 unit.counters.measure(disk.as_ref());
@@ -76,16 +99,17 @@ impl Service {
             (snapshot::inspect(&unit), unit)
         };
         let measured = blocking(move || units.into_iter().map(measure).collect::<Vec<_>>());
-        let measured = measured.await.unwrap_or_default();
-        let Some(inner) = inner.upgrade() else { return };
-        inner.space.asked.lock().remove(&place);
-        let service = Self { inner };
+        let measured = measured.await.ok()?;
+        let service = Self {
+            inner: inner.upgrade()?,
+        };
         for (space, unit) in measured {
             service.judge_space(&unit).await;
             if let Some(space) = space {
                 service.record_snapshot_space(&unit, space).await;
             }
         }
+        Some(())
     }
 
     /// Tells, once, that a device has less space than it should have; once more after there was clearly enough.

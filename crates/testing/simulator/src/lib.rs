@@ -64,6 +64,10 @@
 //! [`site`] runs whole failover clusters on top of this: their consensus, their planner, virtual machines that move, and
 //! these hosts for their disks.
 //!
+//! # Replicated storage
+//!
+//! [`storage`] runs the arbiter of exclusions against models of Ceph and of elections.
+//!
 //! # Power cuts
 //!
 //! [`power`] has no hosts: it runs the engine under image files over a drive that loses what is not stable.
@@ -95,5 +99,6 @@ pub mod run;
 pub mod san;
 pub mod scenario;
 pub mod site;
+pub mod storage;
 pub mod trace;
 pub mod world;

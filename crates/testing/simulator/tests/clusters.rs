@@ -2,6 +2,7 @@
 //! The long run is `simulator --clusters --seeds A..B`.
 
 use simulator::site::{Counts, Flaw, Odds, Outage, Plan, Verdict, replacement, run};
+use simulator::storage::{self, Rule};
 use simulator::trace::Mode;
 
 /// Seeds within which a rule that is left out is missed.
@@ -141,4 +142,50 @@ fn a_guest_that_ran_on_where_it_was() {
         plan.travels = 500;
     };
     missed(Flaw::SaysGone, slips, "MEMORY");
+}
+
+#[test]
+fn exclusions_keep_the_storage_available() {
+    let seeds = std::env::var("SANCTUM_SEEDS").map_or(100, |seeds| seeds.parse().unwrap());
+    let results = Vec::from_iter(
+        (0..seeds)
+            .map(|seed| storage::run(seed, None).map_err(|found| format!("seed {seed}: {found}"))),
+    );
+    let failures = Vec::from_iter(results.iter().filter_map(|it| it.clone().err()));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let exclusions: u64 = results.into_iter().flatten().sum();
+    println!("exclusions: {exclusions} in {seeds} runs");
+    assert!(exclusions > 2 * seeds);
+}
+
+#[test]
+fn exclusions_need_each_of_their_rules() {
+    let rules = [
+        (Rule::Exclude, "STALL"),
+        (Rule::Timeout, "EARLY"),
+        (Rule::Isolated, "WRONG"),
+        (Rule::RecordBehind, "UNRECORDED"),
+        (Rule::SpareCurrent, "CURRENT"),
+        (Rule::KeepEnough, "USELESS"),
+        (Rule::Hold, "HASTY"),
+        (Rule::BackOff, "FLAPPING"),
+        (Rule::Rescue, "STALL"),
+        (Rule::FreshFacts, "FALSE"),
+        (Rule::HandOver, "LEADER"),
+        (Rule::StandAside, "LEADER"),
+    ];
+    let flaws = rules.map(|(rule, wanted)| (storage::Flaw::Without(rule), wanted));
+    for (flaw, wanted) in flaws
+        .into_iter()
+        .chain([(storage::Flaw::NoReconciliation, "FLAGS")])
+    {
+        let seed = (0..SEEDS).find(|seed| {
+            storage::run(*seed, Some(flaw)).is_err_and(|found| found.starts_with(wanted))
+        });
+        println!("{flaw:?}: seed {seed:?}");
+        assert!(
+            seed.is_some_and(|seed| storage::run(seed, None).is_ok()),
+            "{flaw:?} is not caught"
+        );
+    }
 }

@@ -29,6 +29,7 @@ pub mod freeze;
 pub mod growth;
 pub mod guest;
 pub mod hotplug;
+pub mod iscsi_relay;
 pub mod limits;
 pub mod login;
 pub mod memory;

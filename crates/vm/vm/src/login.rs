@@ -57,17 +57,24 @@ pub fn remove(path: &Path) -> io::Result<()> {
     remove_if_present(path)
 }
 
-/// Copies the secret to `secret_copy`, for the owner of that directory. Returns the parameters with the first reachable
-/// portal, because QEMU uses a single portal.
+/// Copies the secret to `secret_copy`, for the owner of that directory. Returns the parameters with the single portal
+/// that QEMU uses: `relay`, or else the first reachable portal.
 ///
 /// # Errors
 /// A file cannot be read or written.
 #[boxed::future]
-pub async fn prepare(path: &Path, secret_copy: &Path) -> io::Result<Passed> {
+pub async fn prepare(
+    path: &Path,
+    secret_copy: &Path,
+    relay: Option<SocketAddr>,
+) -> io::Result<Passed> {
     let StoredLogin { mut login, portals } = StoredLogin::load(path)?;
     write_private(secret_copy, &fs::read(secret_path(path))?)?;
     let owner = fs::metadata(secret_copy.parent().unwrap_or_else(|| Path::new(".")))?;
     chown(secret_copy, Some(owner.uid()), Some(owner.gid()))?;
+    if let Some(portal) = relay {
+        return Ok(Passed { portal, ..login });
+    }
     for portal in portals {
         let connected = timeout(limits::CONNECT_TIME, TcpStream::connect(portal)).await;
         if matches!(connected, Ok(Ok(_))) {

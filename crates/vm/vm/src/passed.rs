@@ -10,7 +10,7 @@ use serde_json::json;
 /// Such a disk.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Passed {
-    /// The target's portal.
+    /// The target's portal, or the address of the disk's relay.
     pub portal: SocketAddr,
     /// TargetName.
     pub target: String,
@@ -31,7 +31,7 @@ pub fn secret_file(number: u8) -> String {
 
 /// QEMU's initiator sends its `lun` unchanged as the first two bytes of the LUN field. From 256 on, these need the
 /// flat addressing method.
-const fn lun_field(number: u16) -> u16 {
+pub(crate) const fn lun_field(number: u16) -> u16 {
     if number < 256 {
         number
     } else {

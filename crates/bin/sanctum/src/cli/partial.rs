@@ -8,7 +8,7 @@ use clap::{Args, Command, Subcommand};
 use super::{Global, synonyms};
 use crate::commands::{
     access, backup, branch, chap, cluster, device, disk, event, gateway, health, host, initiator,
-    lun, portal, session, settings, snapshot, target,
+    lun, portal, session, settings, snapshot, storage, target,
 };
 
 type Build = fn(Command) -> Command;
@@ -33,6 +33,7 @@ const NOUNS: &[(&str, Build)] = &[
     ("settings", settings::Command::augment_subcommands),
     ("snapshot", snapshot::Command::augment_subcommands),
     ("status", std::convert::identity),
+    ("storage", storage::Command::augment_subcommands),
     ("target", target::Command::augment_subcommands),
     ("vm", cluster::vm::Command::augment_subcommands),
 ];

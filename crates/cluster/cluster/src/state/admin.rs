@@ -38,6 +38,7 @@ impl State {
             Command::RemoveDisk { name } => self.remove_disk(at, name)?,
             Command::DeleteDisk { name } => self.delete_disk(at, name)?,
             Command::Pool { change } => self.change_pools(at, change)?,
+            Command::Storage { change } => self.change_storage(at, change)?,
             Command::Site { change } => self.change_site(at, change)?,
             _ => return Err(Refusal::Form),
         }

@@ -179,20 +179,8 @@ impl State {
                 name,
             });
         }
-        let host = &self.nodes[&node].host;
-        let serves = |disk: &crate::model::Disk| {
-            let mut sans = disk.sans().iter().filter_map(|san| self.helpers.get(san));
-            sans.any(|san| san.host == *host)
-        };
-        if let Some((disk, _)) = self.disks.iter().find(|(_, disk)| serves(disk)) {
-            return Err(Refusal::Needed {
-                by: format!(
-                    "cannot evict {name}: it is the SAN of cluster disk {disk}. Remove the disk first with \
-                     `sanctum cluster disk remove {disk}`"
-                ),
-                name,
-            });
-        }
+        self.check_not_san(node, name.clone())?;
+        self.lose_storage_host(at, &name)?;
         for standing in self.roles.values_mut() {
             standing.comes_clean(node);
             standing.role.possible.remove(&node);
@@ -211,6 +199,24 @@ impl State {
         Ok(())
     }
 
+    fn check_not_san(&self, node: NodeId, name: String) -> Result<(), Refusal> {
+        let host = &self.nodes[&node].host;
+        let serves = |disk: &crate::model::Disk| {
+            let mut sans = disk.sans().iter().filter_map(|san| self.helpers.get(san));
+            sans.any(|san| san.host == *host)
+        };
+        if let Some((disk, _)) = self.disks.iter().find(|(_, disk)| serves(disk)) {
+            return Err(Refusal::Needed {
+                by: format!(
+                    "cannot evict {name}: it is the SAN of cluster disk {disk}. Remove the disk first with \
+                     `sanctum cluster disk remove {disk}`"
+                ),
+                name,
+            });
+        }
+        Ok(())
+    }
+
     /// Whether a role runs on a node, or its machine still comes from there. One that is lost gives nobody anything.
     fn is_used(&self, id: NodeId, standing: &super::Standing) -> bool {
         let node = self.nodes.get(&id);
@@ -225,6 +231,13 @@ impl State {
         let node = self.node_mut(id)?;
         let name = node.name.clone();
         node.wish = wish;
+        if let Some(status) = self
+            .storage
+            .as_mut()
+            .and_then(|it| it.status.get_mut(&name))
+        {
+            status.released &= wish == NodeWish::Drained;
+        }
         for standing in self.roles.values_mut() {
             let here = standing
                 .at

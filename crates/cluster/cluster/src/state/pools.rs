@@ -18,6 +18,16 @@ impl State {
     pub(super) fn change_pools(&mut self, at: Millis, change: &PoolCommand) -> Result<(), Refusal> {
         match change {
             PoolCommand::Add(name, pool) => self.add_pool(at, name, pool)?,
+            PoolCommand::Remove(name)
+                if self.storage.as_ref().is_some_and(|it| {
+                    it.layout.pool == *name && it.layout.stage == crate::storage::Stage::Active
+                }) =>
+            {
+                return Err(check::senseless(
+                    name,
+                    "the pool is the replicated storage: use `sanctum storage destroy`",
+                ));
+            }
             PoolCommand::Remove(name) => self.remove_pool(at, name)?,
             PoolCommand::Begin {
                 id,

@@ -26,6 +26,13 @@ impl State {
     #[must_use]
     pub fn for_backup(mut self) -> Self {
         self.records.retain(|name, _| !name.ends_with("-state"));
+        if let Some(storage) = &mut self.storage {
+            storage
+                .status
+                .values_mut()
+                .for_each(|status| *status = crate::storage::Status::default());
+            storage.progress = crate::storage::Progress::default();
+        }
         // Repeating a rollback that was completed after the backup would destroy newer data.
         let marked = Vec::from_iter(
             self.roles

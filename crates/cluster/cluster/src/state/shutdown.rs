@@ -14,7 +14,7 @@ use crate::model::{Kind, Life, Node, NodeId, NodeWish};
 /// Holds [`Shutdowns`] as plain JSON. The suffix keeps it out of backups.
 const RECORD: &str = "shutdown-state";
 
-/// For each node whose host was shut down, the nodes that were down at that time and have not returned.
+/// For each node whose host was shut down, the nodes that were down or behind at that time and have not returned.
 ///
 /// A gateway that fails later stops no role: a save would fail, while running roles can wait for their disks.
 type Shutdowns = BTreeMap<NodeId, BTreeSet<NodeId>>;
@@ -43,8 +43,25 @@ impl State {
                 .iter()
                 .filter(|(id, _)| sans.iter().any(|san| serves(id, san)));
             let gone = Vec::from_iter(own.flat_map(|(id, down)| std::iter::once(id).chain(down)));
-            // One remaining gateway is enough.
-            let is_lost = sans.iter().all(|san| gone.iter().any(|id| serves(id, san)));
+            // One remaining gateway is enough, but the replicated storage can do without only one server.
+            let is_replicated = || sans.len() > 1 && self.storage_gateways().contains(&sans[0]);
+            let is_off = |id: &NodeId| {
+                hosts.contains_key(id)
+                    || self
+                        .storage_servers()
+                        .all(|(server, node, _)| server != *id || node.life == Life::Down)
+            };
+            let is_lost = match is_replicated() {
+                true => {
+                    self.storage_servers()
+                        .filter(|(id, ..)| gone.contains(&id))
+                        .count()
+                        > 1
+                }
+                false => sans
+                    .iter()
+                    .all(|san| gone.iter().any(|id| serves(id, san) && is_off(id))),
+            };
             self.nodes.get(gone.first()?).filter(|_| is_lost)
         })
     }
@@ -66,7 +83,10 @@ impl State {
         let node = self.nodes.get(&id)?;
         let mut sans = self.disks.values().flat_map(|disk| disk.sans());
         let has_san = sans.any(|san| self.shares_host(node, san));
-        let down = self.nodes.iter().filter(|(_, it)| it.life == Life::Down);
+        let down = self
+            .nodes
+            .iter()
+            .filter(|(other, _)| self.cannot_serve(**other, id));
         self.change_san_hosts(|hosts| {
             if has_san {
                 hosts
@@ -89,14 +109,29 @@ impl State {
         let wish = |id: &NodeId| self.nodes.get(id).map(|node| node.wish);
         self.change_san_hosts(|hosts| {
             hosts.retain(|id, down| {
-                down.retain(|id| {
-                    self.nodes
-                        .get(id)
-                        .is_some_and(|node| node.life == Life::Down)
-                });
+                down.retain(|other| self.cannot_serve(*other, *id));
                 wish(id) == Some(NodeWish::Drained)
             })
         })
+    }
+
+    /// Whether a node has announced the shutdown of its SAN.
+    #[must_use]
+    pub fn is_shutting_down(&self, id: NodeId) -> bool {
+        self.stopped_san_hosts().contains_key(&id)
+    }
+
+    /// Whether a node cannot serve its disks while the node `without` is off.
+    fn cannot_serve(&self, id: NodeId, without: NodeId) -> bool {
+        let is_needed = self
+            .storage_servers()
+            .any(|(server, _, status)| server == without && status.needed);
+        self.nodes
+            .get(&id)
+            .is_some_and(|node| node.life == Life::Down)
+            || self
+                .storage_servers()
+                .any(|(server, _, status)| server == id && (is_needed || status.behind.is_some()))
     }
 
     fn stopped_san_hosts(&self) -> Shutdowns {

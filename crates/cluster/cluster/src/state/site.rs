@@ -56,13 +56,19 @@ impl State {
                 by,
             });
         }
-        let before = self.site.clone();
-        self.site
-            .as_mut()
-            .and_then(|site| site.services.remove(name))
+        let mut next = self.clone();
+        let service = self
+            .service(name)
             .ok_or_else(|| unknown("site host", name))?;
-        self.remove_helper(at, name)
-            .inspect_err(|_| self.site = before)
+        let mut hosts = self.storage.iter().flat_map(|it| &it.layout.hosts);
+        if service.role != ServiceRole::Branch && hosts.any(|host| host.name == service.host) {
+            next.lose_storage_host(at, &service.host)?;
+            next.drop_gateway(name);
+        }
+        next.site.get_or_insert_default().services.remove(name);
+        next.remove_helper(at, name)?;
+        *self = next;
+        Ok(())
     }
 
     /// The managed service with this helper name.

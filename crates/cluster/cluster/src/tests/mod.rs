@@ -12,5 +12,6 @@ mod room;
 mod shutdown;
 mod simulation;
 mod state;
+mod storage;
 mod traffic;
 mod uplinks;

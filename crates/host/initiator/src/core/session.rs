@@ -41,6 +41,13 @@ enum Next {
     Fenced,
 }
 
+fn failure(question: Question, status: u8, sense: Option<u16>) -> String {
+    format!(
+        "{question:?} failed with status {status:#04x}, sense {:04x}",
+        sense.unwrap_or(0)
+    )
+}
+
 impl Core {
     pub(super) fn take_in(&mut self, link: Link, bytes: &[u8]) {
         let (index, now) = (usize::from(link.path), self.now);
@@ -386,6 +393,14 @@ impl Core {
         let sense = client::sense(&completion.sense);
         match (completion.status, sense) {
             _ if completion.target_failure => Next::Lose("target failure".to_owned(), false),
+            // The peripheral qualifier of a path in the ALUA state "unavailable".
+            (0, _)
+                if has_gateways
+                    && question == Question::Inquiry
+                    && path.probe_data.first().is_some_and(|byte| byte >> 5 == 1) =>
+            {
+                self.probe_not_ready(index, question, 0x040c)
+            }
             (0, _) => match probe.answer(question, &path.probe_data) {
                 Ok(()) => Next::Ask,
                 // Whether we are registered is told by one of both, or the path is not used.
@@ -431,13 +446,7 @@ impl Core {
             {
                 Next::Ask
             }
-            (status, _) => {
-                let code = sense.map_or(0, |sense| sense.code);
-                Next::Lose(
-                    format!("{question:?} failed with status {status:#04x}, sense {code:04x}"),
-                    false,
-                )
-            }
+            (status, _) => Next::Lose(failure(question, status, sense.map(|it| it.code)), false),
         }
     }
 

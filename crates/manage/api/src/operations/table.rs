@@ -28,6 +28,7 @@ pub mod sign_in;
 pub mod site;
 pub mod snapshot_exports;
 pub mod snapshots;
+pub mod storage;
 pub mod vm_backups;
 pub mod vm_devices;
 pub mod vm_images;
@@ -88,6 +89,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     schedules::ALL,
     sign_in::ALL,
     site::ALL,
+    storage::ALL,
     host_setup::ALL,
     snapshots::ALL,
     snapshot_exports::ALL,

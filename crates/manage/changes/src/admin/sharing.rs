@@ -141,6 +141,17 @@ impl Admin {
         group.map(|group| group.synchronized()).unwrap_or_default()
     }
 
+    /// Whether a gateway of the group runs release 30bc503b.
+    #[boxed::future]
+    pub async fn has_outdated_gateway(&self) -> Result<bool, Problem> {
+        if membership(&self.current()?.document).is_none() {
+            return Ok(false);
+        }
+        let mut state = self.call_shared(Object::read).await?.state;
+        state.observe(Timestamp::now());
+        Ok(state.outdated().next().is_some())
+    }
+
     /// Checks that all gateways can switch an RBD device to the image of `new`.
     #[boxed::future]
     pub async fn check_shared_replacement(&self, new: &Device) -> Result<(), Problem> {

@@ -67,7 +67,7 @@ fn gateway(gateway: &GatewayInfo) -> Option<HealthCheck> {
         check("gateway-down", "is down")
             .cause("its service is stopped, its host has failed, or it cannot reach Ceph")
             .remedy(format!(
-                "start the gateway, or remove it with `sanctum gateway remove {name}`"
+                "start the gateway, or remove it with `sanctum gateway remove {name}` (`site remove` for a server of replicated storage)"
             ))
     } else if !gateway.linked {
         let addresses: Vec<_> = gateway.addresses.iter().map(ToString::to_string).collect();

@@ -16,7 +16,7 @@ const LABEL: &str = "sanctum";
 const LIST: &str = "list the unused disks with `sanctum host mount list`";
 
 /// Whether the data on a disk is this host's alone. A network disk can be in use on another host.
-fn is_local(name: &str, kind: DiskKind, sysfs: &Path) -> bool {
+pub fn is_local(name: &str, kind: DiskKind, sysfs: &Path) -> bool {
     let block = sysfs.join("block").join(name);
     // An NVMe disk has one controller, or a subsystem with several.
     let controllers = tool::list(&block.join("device"))
@@ -36,14 +36,18 @@ fn is_local(name: &str, kind: DiskKind, sysfs: &Path) -> bool {
         && transports.all(|transport| transport.trim() == "pcie")
 }
 
-/// Refuses a disk that something else needs, even if it is not mounted now.
 fn check_spare(disk: &Disk) -> Result<()> {
+    check_unused(disk, is_local(&disk.name, disk.kind, "/sys".as_ref()))
+}
+
+/// Refuses a disk that is not local, or that something else needs, even if it is not mounted now.
+pub fn check_unused(disk: &Disk, is_local: bool) -> Result<()> {
     let name = &disk.name;
     let lines = fstab::all()?;
     let reason =
         if let Some((_, path)) = lines.iter().find(|(source, _)| fstab::names(source, disk)) {
             format!("/etc/fstab has it mounted on {}", path.display())
-        } else if !is_local(name, disk.kind, "/sys".as_ref()) {
+        } else if !is_local {
             "it is not a local disk".to_owned()
         } else if disk.path.metadata().is_ok_and(|node| node.uid() != 0) {
             "it belongs to a service".to_owned()
@@ -69,15 +73,19 @@ fn own_file_system(disk: &Disk) -> Option<(String, String)> {
 pub(super) fn spare() -> Result<Vec<SpareDisk>> {
     let mut all = disks::list(&[], false).map_err(|error| problem!(Refused, "{error}"))?;
     all.retain(|disk| !disk.read_only && check_spare(disk).is_ok());
-    let describe = |disk: &Disk| SpareDisk {
+    Ok(all.iter().map(describe).collect())
+}
+
+/// A disk as the API shows it.
+pub fn describe(disk: &Disk) -> SpareDisk {
+    SpareDisk {
         name: disk.name.clone(),
         size: disk.size,
         model: disk.model.clone(),
         serial: disk.word().to_owned(),
         contents: disk.words(),
         reusable: own_file_system(disk).is_some(),
-    };
-    Ok(all.iter().map(describe).collect())
+    }
 }
 
 pub(super) fn find(name: &str) -> Result<Disk> {

@@ -117,7 +117,11 @@ impl Access {
 
 impl Backups for Access {
     async fn snapshots(&self, volumes: Vec<String>) -> Result<Vec<Vec<SnapshotInfo>>> {
-        snapshots::refresh(&self.ops).await;
+        let devices = volumes
+            .iter()
+            .map(|volume| self.device(volume))
+            .collect::<Result<_>>()?;
+        snapshots::check_files(&self.ops, devices).await?;
         let service = snapshots::service(&self.ops)?;
         let list = |volume: &String| {
             service

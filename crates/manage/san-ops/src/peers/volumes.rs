@@ -70,7 +70,27 @@ async fn granted(ops: &SanOps, pool: &Pool, id: &str) -> Result<Granted> {
             .map(|secret| Sealed(secret.into_bytes().into()))
             .ok_or_else(incomplete)
     };
-    let portals = portals_of(ops, &place.target)?;
+    let mut portals = portals_of(ops, &place.target)?;
+    if let Some(group) = ops.san().gateways().filter(|_| pool.ceph_pool.is_some()) {
+        // A VM that starts at once needs a path through each gateway, and only the first portals get one.
+        let others = group
+            .gateways
+            .iter()
+            .filter(|it| it.name != group.name)
+            .map(|it| &it.portals);
+        let mut ranked = Vec::from_iter(
+            [&portals]
+                .into_iter()
+                .chain(others)
+                .flat_map(|list| list.iter().copied().enumerate()),
+        );
+        ranked.sort_by_key(|(rank, _)| *rank);
+        portals = ranked
+            .into_iter()
+            .map(|(_, portal)| portal)
+            .take(node::limits::PORTALS_MAX)
+            .collect();
+    }
     if portals.is_empty() {
         let what = format!("the SAN of pool {} has no listening portal", pool.name);
         return Err(Problem::new(Code::Refused, what)

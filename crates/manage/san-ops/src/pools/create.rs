@@ -1,4 +1,7 @@
 //! Creates volumes: blank, as copies of other volumes, or from backups.
+//!
+//! In Ceph, a copy of a template is an RBD clone of a new temporary snapshot. RBD keeps the deleted snapshot, and
+//! a deleted source image, for as long as the clone exists.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,6 +14,7 @@ use api::{Code, Problem, Result, problem};
 use changes::errors;
 use iscsi_target::provision::ImageObserver;
 use iscsi_target::provision::pool::Storage;
+use iscsi_target::snapshot::Opened;
 use node::pool::{NewVolume, Source};
 use san_config::Backing;
 use san_config::pool::{Pool, volume_size};
@@ -20,6 +24,7 @@ use super::usage::{snapshot_bytes, sum};
 use super::volumes::{check_id, check_size, is_forgotten, remove_files, wait_until_ready};
 use super::{by, device, edit, enrolment, find, layout, limits, quota, with_storage};
 use crate::SanOps;
+use crate::ceph_access::retry;
 use crate::goal::Goal;
 use crate::pool_state::Creation;
 
@@ -230,13 +235,21 @@ impl Job {
     /// Writes the complete image of a volume.
     async fn write(&self, storage: Arc<Storage>, volume: &NewVolume) -> Result<Backing> {
         let (mut backing, mut source) = (storage.backing(&volume.id, volume.size), None);
-        let (mut snapshot, mut lease) = (None, None);
+        let (mut snapshot, mut lease, mut parent) = (None, None, None);
         match &volume.source {
             Source::Blank => {}
-            Source::Volume { id } => {
+            Source::Volume { id, template } => {
                 let device = device(&self.ops, &self.pool, id)?;
                 check_fits(volume, volume_size(&device))?;
                 wait_until_ready(&self.ops, &device).await?;
+                if let Backing::Rbd { image, .. } = &device.backing {
+                    // Release 30bc503b cannot delete an image that has clones.
+                    if *template && !self.ops.has_outdated_gateway().await? {
+                        parent = Some(image.clone());
+                    }
+                    let opened = Box::pin(self.temporary_snapshot(&device.name)).await?;
+                    (snapshot, lease) = (Some(opened.reader), opened.lease);
+                }
                 source = Some(device.backing);
             }
             Source::Snapshot { id, name } => {
@@ -255,10 +268,11 @@ impl Job {
         let (owner, running) = (enrolment(&self.pool)?, self.running.clone());
         let written = blocking(move || {
             let progress = |done| running.progress(done, size);
-            if let Some(reader) = snapshot {
-                storage.create_from(&backing, &reader, &progress)?;
-            } else if !is_restored {
-                storage.create(&backing, source.as_ref(), &progress)?;
+            match (snapshot, parent) {
+                (Some(reader), Some(image)) => storage.create_layered(&backing, &image, &reader)?,
+                (Some(reader), None) => storage.create_from(&backing, &reader, &progress)?,
+                (None, _) if is_restored => {}
+                (None, _) => storage.create(&backing, source.as_ref(), &progress)?,
             }
             storage.complete(&mut backing, owner).map(|()| backing)
         });
@@ -270,6 +284,18 @@ impl Job {
             errors::snapshot(&error)
                 .next("check `sanctum health` and `sanctum capacity` on the SAN")
         })
+    }
+
+    /// A device creates one snapshot at a time, so concurrent clones wait for each other.
+    async fn temporary_snapshot(&self, device: &str) -> Result<Opened> {
+        let attempt = || {
+            let devices = [device.to_owned()];
+            crate::snapshots::call(&self.ops, move |san| async move {
+                san.temporary_snapshots(&devices).await
+            })
+        };
+        let mut opened = retry(Code::Busy, limits::CLONE_WAIT, attempt).await?;
+        Ok(opened.swap_remove(0))
     }
 
     async fn restore(

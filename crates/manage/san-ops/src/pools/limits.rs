@@ -10,6 +10,8 @@ pub(super) const GROUP_VOLUMES_MAX: u16 = 256;
 pub(super) const NAME_BYTES_MAX: usize = 128;
 /// How long a request waits for a creation before it reports the progress.
 pub(super) const CREATE_POLL: Duration = Duration::from_secs(1);
+/// How long a clone in Ceph waits for other snapshot operations on its source.
+pub(super) const CLONE_WAIT: Duration = Duration::from_secs(60);
 /// How long a deletion waits for a canceled creation to end, and for the gateways to close an image.
 pub(super) const DELETE_WAIT: Duration = Duration::from_secs(20);
 /// Time between measurements for health checks and metrics.

@@ -234,6 +234,22 @@ pub(crate) async fn delete(ops: &SanOps, by: &By, pool: &Pool, id: &str, epoch: 
     retry(Code::Busy, limits::DELETE_WAIT, || {
         remove_files(ops, pool, vec![id.to_owned()])
     })
+    .await?;
+    if pool.ceph_pool.is_some() {
+        purge_trash(ops, pool, id).await?;
+        if let Err(problem) = purge_trash(ops, pool, "").await {
+            tracing::warn!(%problem, "cannot free a deleted disk; the next deletion tries again");
+        }
+    }
+    Ok(())
+}
+
+/// Frees the deleted RBD images whose volume IDs start with `id`.
+async fn purge_trash(ops: &SanOps, pool: &Pool, id: &str) -> Result<()> {
+    retry(Code::Busy, limits::DELETE_WAIT, || {
+        let id = id.to_owned();
+        with_storage(ops, pool, move |storage| storage.purge_trash(&id))
+    })
     .await
 }
 

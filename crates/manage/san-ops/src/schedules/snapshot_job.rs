@@ -76,7 +76,7 @@ async fn expire(admin: &SanOps, by: &By, name: &str, running: &Running) -> Resul
         ..by.clone()
     };
     let mut result = Ok(());
-    for snapshot in expired(admin, schedule, &schedule.keep).await {
+    for snapshot in expired(admin, schedule, &schedule.keep).await? {
         if !running.step("deleting expired snapshots") {
             break;
         }
@@ -94,9 +94,9 @@ pub(super) async fn expired(
     admin: &SanOps,
     schedule: &Schedule,
     policy: &Retention,
-) -> Vec<SnapshotInfo> {
+) -> Result<Vec<SnapshotInfo>> {
     // A lost snapshot must not take the place of a good one.
-    snapshots::refresh(admin).await;
+    snapshots::check_files(admin, schedule.devices.clone()).await?;
     let (mut own, now) = (admin.snapshots(), Timestamp::now());
     let is_own = shared_schedules::ownership(admin, schedule);
     own.retain(|snapshot| {
@@ -128,7 +128,7 @@ pub(super) async fn expired(
             && expired.contains(&snapshot.name)
     });
     own.sort_by_key(|snapshot| snapshot.created);
-    own
+    Ok(own)
 }
 
 /// Deletes the oldest snapshot of each schedule that has less than `percent` of its space free, and allows it.
@@ -155,7 +155,9 @@ pub(crate) async fn free_space(admin: &SanOps, percent: u64) {
             last: 1,
             ..Retention::default()
         };
-        let mut group = expired(admin, schedule, &only_newest).await;
+        let mut group = expired(admin, schedule, &only_newest)
+            .await
+            .unwrap_or_default();
         let Some(oldest) = group
             .iter()
             .find(|snapshot| is_low(&snapshot.device))

@@ -2,7 +2,9 @@
 
 use changes::Admin;
 use changes::testing::by;
+use san_config::snapshot::SnapshotState;
 use serde_json::{Value, json};
+use step_driver::{Scenario, Steps};
 
 use super::{Operation, Started, body};
 use crate::SanOps;
@@ -97,4 +99,24 @@ fn delete_a_snapshot_for_space() {
         ..Operation::of(free)
     }
     .check();
+}
+
+/// Otherwise a retention policy would count the lost snapshot, and delete a good one.
+#[tokio::test]
+async fn a_lost_file_is_found_while_another_check_runs() {
+    let operation = Operation::of(run);
+    let site = operation.prepare().await;
+    let (ops, _) = operation.boot(&site, Steps::default()).await;
+    let service = ops.san().running().unwrap();
+    std::fs::remove_file(&ops.snapshots()[0].path).unwrap();
+    let checked = async {
+        service
+            .check_snapshot_files(&["disk".to_owned()])
+            .await
+            .unwrap();
+        ops.snapshots()[0].state
+    };
+    let ((), state) = tokio::join!(service.refresh_snapshots(), checked);
+    assert_eq!(state, SnapshotState::Lost);
+    operation.stop(ops).await;
 }

@@ -116,6 +116,7 @@ async fn remove(
     by: By,
     Removal { force }: Removal,
 ) -> Result<ProcessReport> {
+    storage_ops::check_removal(&app.storage, &name).await?;
     let host = app.cluster();
     let task = by.task(
         TaskKind::Delete,

@@ -11,8 +11,25 @@ use san_ops::site;
 use super::{Call, Routes, refused};
 use crate::{App, cluster_problem};
 
-pub(super) fn routes() -> Routes {
+fn storage_routes() -> Routes {
     Routes::default()
+        .on(storage_ops::REPORT, |call, _| async move {
+            Ok(call.app.storage.clone().report().await)
+        })
+        .on(storage_ops::PATHS, |call, _| async move {
+            Ok(call.app.storage.paths())
+        })
+        .on(storage_ops::AGENT, |call, request| async move {
+            call.once(call.app.storage.clone().ask_agent(request)).await
+        })
+        .on(storage_ops::GATEWAY, |call, request| async move {
+            call.once(storage_ops::gateway::serve(call.san(), request))
+                .await
+        })
+}
+
+pub(super) fn routes() -> Routes {
+    storage_routes()
         .on(route::SITE_JOIN, join)
         .on(route::SITE_NODES, |call, ()| async move {
             Ok(NodeList::of(&call.node()?))

@@ -245,7 +245,7 @@ impl Draft {
         for (resource, size, source) in std::mem::take(&mut self.disks) {
             let mut volumes = state.disks.values().filter_map(|disk| disk.volume.as_ref());
             let original =
-                volumes.find(|volume| matches!(&source, Source::Volume { id } | Source::Snapshot { id, .. } if *id == volume.id));
+                volumes.find(|volume| matches!(&source, Source::Volume { id, .. } | Source::Snapshot { id, .. } if *id == volume.id));
             let own = original.map(|volume| volume.pool.as_str());
             let pool = database::choose(node, own.or(self.pool.as_deref()))?;
             let name = database::free_name(&state, &format!("{}-{resource}", self.name));

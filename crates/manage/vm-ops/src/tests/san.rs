@@ -204,7 +204,7 @@ impl Volumes for Pool<'_> {
             );
             let data = match source {
                 Source::Blank => "blank".to_owned(),
-                Source::Volume { id } => stored.volume(&id)?.data.clone(),
+                Source::Volume { id, .. } => stored.volume(&id)?.data.clone(),
                 Source::Snapshot { id, name } => stored
                     .volume(&id)?
                     .snapshots

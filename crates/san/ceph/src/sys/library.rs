@@ -60,6 +60,7 @@ functions! {
     rados_getaddrs(Handle, &mut *mut c_char) -> c_int;
     rados_blocklist_add(Handle, Text, u32) -> c_int;
     rados_mon_command(Handle, &Text, usize, Text, usize, *mut Text, *mut usize, *mut Text, *mut usize) -> c_int;
+    rados_pg_command(Handle, Text, &Text, usize, Text, usize, *mut Text, *mut usize, *mut Text, *mut usize) -> c_int;
     rados_wait_for_latest_osdmap(Handle) -> c_int;
     rados_ioctx_create(Handle, Text, &mut Handle) -> c_int;
     rados_ioctx_destroy(Handle);
@@ -89,6 +90,7 @@ functions! {
     rbd_clone3(Handle, Text, Text, Handle, Text, Handle) -> c_int;
     rbd_rename(Handle, Text, Text) -> c_int;
     rbd_remove(Handle, Text) -> c_int;
+    rbd_trash_remove(Handle, Text, bool) -> c_int;
     rbd_open(Handle, Text, &mut Handle, Text) -> c_int;
     rbd_open_read_only(Handle, Text, &mut Handle, Text) -> c_int;
     rbd_close(Handle) -> c_int;
@@ -110,6 +112,7 @@ functions! {
     rbd_lock_break(Handle, c_int, Text) -> c_int;
     rbd_snap_list(Handle, *mut SnapshotInfo, &mut c_int) -> c_int;
     rbd_snap_list_end(*mut SnapshotInfo);
+    rbd_snap_get_namespace_type(Handle, u64, &mut c_int) -> c_int;
     rbd_snap_create2(Handle, Text, u32, Progress, *mut c_void) -> c_int;
     rbd_snap_remove(Handle, Text) -> c_int;
     rbd_snap_rollback_with_progress(Handle, Text, Progress, *mut c_void) -> c_int;

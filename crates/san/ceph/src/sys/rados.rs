@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 use super::{
     Handle, Library, Outcome, c_string, check, close_in_background, copy_string, ignore_missing,
 };
+use crate::daemon::Daemon;
 use crate::limits::{MAP_KEYS_MAX, MAP_PAGE_KEYS};
 
 const CREATE_IDEMPOTENT: c_int = 0;
@@ -99,27 +100,49 @@ impl Cluster {
 
     /// Runs a monitor command and returns its output.
     pub(crate) fn command(&self, json: &str) -> Outcome<Vec<u8>> {
-        let (json, mut text, mut len) = (c_string(json)?, ptr::null(), 0);
-        // SAFETY: the strings outlive the call, which accepts null for its status text. The output has `len` bytes,
-        // and is copied before it is freed.
+        self.send(&Daemon::Monitor, json, &[])?
+            .map_err(|(errno, _)| errno)
+    }
+
+    /// Runs a command. The inner error has the daemon's explanation.
+    pub(crate) fn send(
+        &self,
+        to: &Daemon,
+        json: &str,
+        input: &[u8],
+    ) -> Outcome<Result<Vec<u8>, (i32, String)>> {
+        let (json, library) = (c_string(json)?, self.library);
+        let (mut output, mut output_len, mut text, mut text_len) = (ptr::null(), 0, ptr::null(), 0);
+        macro_rules! call {
+            ($function:ident $(, $group:expr)?) => {
+                (library.$function)(
+                    self.handle, $($group,)? &json.as_ptr(), 1, input.as_ptr().cast(), input.len(),
+                    &raw mut output, &raw mut output_len, &raw mut text, &raw mut text_len,
+                )
+            };
+        }
+        // SAFETY: the strings and the input outlive the call. Each result is null or has the reported length, and is
+        // copied before it is freed.
         unsafe {
-            let status = (self.library.rados_mon_command)(
-                self.handle,
-                &json.as_ptr(),
-                1,
-                c"".as_ptr(),
-                0,
-                &raw mut text,
-                &raw mut len,
-                ptr::null_mut(),
-                ptr::null_mut(),
-            );
-            let mut output = Vec::new();
-            if !text.is_null() {
-                output.extend_from_slice(slice::from_raw_parts(text.cast::<u8>(), len));
-                (self.library.rados_buffer_free)(text);
-            }
-            check(status).map(|()| output)
+            let status = match to {
+                Daemon::Monitor => call!(rados_mon_command),
+
+                Daemon::Primary(group) => {
+                    let group = c_string(group.as_str())?;
+                    call!(rados_pg_command, group.as_ptr())
+                }
+            };
+            let [output, text] = [(output, output_len), (text, text_len)].map(|(buffer, len)| {
+                let mut bytes = Vec::new();
+                if !buffer.is_null() {
+                    bytes.extend_from_slice(slice::from_raw_parts(buffer.cast::<u8>(), len));
+                    (library.rados_buffer_free)(buffer);
+                }
+                bytes
+            });
+            Ok(check(status)
+                .map(|()| output)
+                .map_err(|errno| (errno, String::from_utf8_lossy(&text).into_owned())))
         }
     }
 

@@ -19,6 +19,7 @@ const FEATURE_OBJECT_MAP: u64 = 1 << 3;
 /// Layering, exclusive-lock, object-map, fast-diff and deep-flatten.
 const FEATURES: u64 = 0b11_1101;
 const LOCK_EXCLUSIVE: c_int = 0;
+const NAMESPACE_TRASH: c_int = 2;
 const SNAPSHOT_SKIP_QUIESCE: u32 = 1;
 const ZERO_THICK: c_int = 1;
 
@@ -81,6 +82,12 @@ impl IoContext {
         let name = c_string(name)?;
         // SAFETY: the handle is open, and the string outlives the call.
         check(unsafe { (self.library.rbd_remove)(self.handle, name.as_ptr()) })
+    }
+
+    pub(crate) fn remove_from_trash(&self, id: &str) -> Outcome<()> {
+        let id = c_string(id)?;
+        // SAFETY: the handle is open, and the string outlives the call.
+        check(unsafe { (self.library.rbd_trash_remove)(self.handle, id.as_ptr(), true) })
     }
 }
 
@@ -289,6 +296,21 @@ impl OpenImage {
             (self.library.rbd_snap_list_end)(items.as_mut_ptr());
             Ok(names)
         }
+    }
+
+    pub(crate) fn live_snapshots(&self) -> Outcome<Vec<String>> {
+        let mut names = Vec::new();
+        for (id, name) in self.snapshots()? {
+            let mut kind = 0;
+            // SAFETY: the handle is open, and the call only writes `kind`.
+            let status =
+                unsafe { (self.library.rbd_snap_get_namespace_type)(self.handle, id, &mut kind) };
+            match check(status) {
+                Ok(()) if kind != NAMESPACE_TRASH => names.push(name),
+                outcome => super::ignore_missing(outcome)?,
+            }
+        }
+        Ok(names)
     }
 
     pub(crate) fn create_snapshot(&self, name: &str) -> Outcome<()> {

@@ -9,8 +9,8 @@ use std::io::{self, ErrorKind::NotFound, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use ceph::{Precision, block_on};
 use disk::{Backing, Beside, BesideStore, DeviceError, Provisioning, RbdWriter};
+use lun::snapshot::rbd::snapshot_name;
 use lun::tracking::CheckpointId;
 use rustix::fs::{Mode, OFlags};
 use san_config::limits::BLOCK_SIZE_DEFAULT;
@@ -208,7 +208,7 @@ impl Storage {
         file.is_file().then(|| self.backing(id, file.len()))
     }
 
-    /// Creates an image, blank or as an independent copy. `progress` receives the bytes done; false cancels.
+    /// Creates an image, blank or as a copy of an image file. `progress` receives the bytes done; false cancels.
     pub fn create(
         &self,
         new: &Backing,
@@ -224,29 +224,6 @@ impl Storage {
             }
             (Self::Ceph { handle, .. }, Backing::Rbd { image, size, .. }, None) => {
                 handle.create_image(image, *size)?
-            }
-            (
-                Self::Ceph { handle, .. },
-                Backing::Rbd { image, size, .. },
-                Some(Backing::Rbd {
-                    image: from, id, ..
-                }),
-            ) => {
-                handle.create_image(image, *size)?;
-                let (from, to) = (
-                    handle.open_image(from, true)?,
-                    handle.open_image(image, false)?,
-                );
-                let found = from.id()?;
-                if id.as_ref().is_some_and(|id| *id != found) {
-                    return Err(failure(format!(
-                        "cannot copy RBD image {from}: it was replaced by another image with the same name"
-                    )));
-                }
-                to.lock()?;
-                let copied = copy_rbd(&from, &RbdWriter::new(to.clone(), *size, None), progress);
-                to.unlock()?;
-                copied?;
             }
             _ => return Err(foreign()),
         }
@@ -279,6 +256,14 @@ impl Storage {
             }
             _ => Err(foreign()),
         }
+    }
+
+    /// Creates a copy-on-write clone of a snapshot of the RBD image `parent`. The snapshot can be deleted afterwards.
+    pub fn create_layered(&self, new: &Backing, parent: &str, from: &Reader) -> Result<()> {
+        let (Self::Ceph { handle, .. }, Backing::Rbd { image, .. }) = (self, new) else {
+            return Err(foreign());
+        };
+        Ok(handle.clone_image(parent, &snapshot_name(from.checkpoint()), image)?)
     }
 
     /// Completes a new image: gives it its full size, an identity, and an epoch gate that admits no writer.
@@ -357,6 +342,23 @@ impl Storage {
         backing.path().map_or(Ok(()), sync)
     }
 
+    /// Frees the pool's deleted RBD images that no clone needs.
+    /// Only volume IDs that start with `id` count.
+    pub fn purge_trash(&self, id: &str) -> Result<()> {
+        let Self::Ceph { handle, prefix, .. } = self else {
+            return Ok(());
+        };
+        handle
+            .purge_trash(&format!("{prefix}{id}"))
+            .map_err(|error| match error {
+                ceph::Error::InUse { .. } => SnapshotError {
+                    kind: ErrorKind::Busy,
+                    ..error.into()
+                },
+                _ => error.into(),
+            })
+    }
+
     /// Removes all files or RBD images of a volume, unless one of `devices` uses them.
     pub fn remove_unused(&self, id: &str, devices: &[san_config::Device]) -> Result<()> {
         let Some(mut names) = self.list()?.remove(id) else {
@@ -412,25 +414,6 @@ fn copy_snapshot(from: &Reader, to: &RbdWriter, progress: &dyn Fn(u64) -> bool) 
             let mut data = vec![0; range.count()];
             from.read_at(offset, &mut data)?;
             to.write_at(offset, &data)?;
-        }
-    }
-    Ok(())
-}
-
-fn copy_rbd(from: &ceph::Image, to: &RbdWriter, progress: &dyn Fn(u64) -> bool) -> Result<()> {
-    for run in block_on(from.changes(None, 0..from.size()?, Precision::Objects))? {
-        for offset in run.clone().step_by(RBD_CHUNK_BYTES) {
-            if !progress(offset) {
-                return Err(SnapshotError {
-                    kind: ErrorKind::Cancelled,
-                    message: "the copy was canceled".to_owned(),
-                });
-            }
-            let length =
-                RBD_CHUNK_BYTES.min(usize::try_from(run.end - offset).unwrap_or(usize::MAX));
-            let data = block_on(from.read(offset, length, ring::Buffer::zeroed(length)))?;
-            to.write_at(offset, &data)
-                .map_err(|error| failure(format!("cannot copy RBD image {from}: {error}")))?;
         }
     }
     Ok(())

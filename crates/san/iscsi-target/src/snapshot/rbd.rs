@@ -113,7 +113,7 @@ impl Service {
     /// Deletes the unnamed snapshots of an RBD device, so that its image can be deleted.
     ///
     /// # Errors
-    /// [`ErrorKind::InUse`] if the image has other snapshots or clones.
+    /// [`ErrorKind::InUse`] if the image has other snapshots, or has clones and is not a pool disk.
     #[boxed::future]
     pub async fn prepare_image_removal(&self, device: &str) -> Result<()> {
         let (service, name) = (self.clone(), device.to_owned());

@@ -18,7 +18,7 @@ use san_config::snapshot::{
 use user_text::size::show;
 
 use super::error::{ErrorKind, Result, SnapshotError, refuse};
-use crate::limits::{SNAPSHOT_RESERVE_BYTES, SNAPSHOT_WAIT_MAX};
+use crate::limits::{SNAPSHOT_CHECK_MAX, SNAPSHOT_RESERVE_BYTES, SNAPSHOT_WAIT_MAX};
 use crate::service::Service;
 
 const RESERVE_PARTS: u64 = 8;
@@ -40,12 +40,23 @@ impl Service {
     }
 
     /// Checks for lost snapshot files and measures free space. Waits at most [`SNAPSHOT_WAIT_MAX`].
-    #[boxed::future]
     pub async fn refresh_snapshots(&self) {
-        let deadline = tokio::time::Instant::now() + SNAPSHOT_WAIT_MAX;
-        for check in self.look_at_space() {
-            let _ = tokio::time::timeout_at(deadline, check).await;
+        self.look_at_space(None, SNAPSHOT_WAIT_MAX).await;
+    }
+
+    /// The same check for callers that delete snapshots because others exist.
+    ///
+    /// # Errors
+    /// A file system does not respond within [`SNAPSHOT_CHECK_MAX`].
+    pub async fn check_snapshot_files(&self, devices: &[String]) -> Result<()> {
+        if self.look_at_space(Some(devices), SNAPSHOT_CHECK_MAX).await {
+            return Ok(());
         }
+        let message = format!(
+            "cannot check the snapshots of {}: the file system does not respond",
+            devices.join(", ")
+        );
+        refuse(ErrorKind::Busy, message)
     }
 
     /// Stores a measurement, and warns once for each shortage.

@@ -274,7 +274,12 @@ impl Owner<'_> {
     }
 
     /// Removes the unnamed snapshots, so that the image can be deleted. Refuses if other snapshots would remain.
-    pub fn prepare_removal(&self) -> Result<(), Error> {
+    /// Also refuses an image with clones, unless `allow_clones` is set.
+    pub fn prepare_removal(&self, allow_clones: bool) -> Result<(), Error> {
+        let snapshots = || match allow_clones {
+            true => self.image.live_snapshots(),
+            false => self.image.snapshots(),
+        };
         self.clean_up()?;
         let mut catalogue = self.unit.snapshots.catalogue();
         catalogue.apply(
@@ -284,16 +289,11 @@ impl Owner<'_> {
         )?;
         let ids = catalogue.rbd.snapshots.iter().map(|snapshot| snapshot.id);
         let unneeded = Vec::from_iter(ids.filter(|id| !catalogue.needs(*id)).map(snapshot_name));
-        if self
-            .image
-            .snapshots()?
-            .iter()
-            .all(|name| unneeded.contains(name))
-        {
+        if snapshots()?.iter().all(|name| unneeded.contains(name)) {
             self.apply(Change::ReleaseBase { holder: None })?;
             self.clean_up()?;
         }
-        if self.image.snapshots()?.is_empty() {
+        if snapshots()?.is_empty() {
             return Ok(());
         }
         Err(ceph::Error::HasSnapshots {

@@ -84,6 +84,16 @@ impl Command {
                 wish(context, &node, NodeWish::Paused, &sentence).await
             }
             Self::Drain { node } => {
+                let hosts = context.client.storage().await.unwrap_or_default().hosts;
+                if let Some(why) = hosts
+                    .into_iter()
+                    .filter(|host| host.name.eq_ignore_ascii_case(&node))
+                    .find_map(|host| host.needed_because)
+                {
+                    eprintln!(
+                        "warning: do not reboot {node} yet; the drain waits for the replicated storage: {why}"
+                    );
+                }
                 let sentence = format!(
                     "draining node {node}; check progress with `sanctum cluster node list`"
                 );

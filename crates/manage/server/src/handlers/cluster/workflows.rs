@@ -166,6 +166,7 @@ async fn add_node(app: App, by: By, Admit { token }: Admit) -> Result<ProcessRep
 
 async fn remove_node(app: App, name: String, by: By, request: Removal) -> Result<ProcessReport> {
     let Removal { force } = request;
+    storage_ops::check_removal(&app.storage, &name).await?;
     let host = app.cluster();
     let objects = [ObjectType::Host.named(&name)];
     let task = by.task(TaskKind::Delete, objects, format!("evict node {name}"));

@@ -33,7 +33,8 @@ impl Service {
                     .await?
             }
             Request::PrepareRemoval => {
-                self.update_as_owner(&unit, |owner| Ok(owner.prepare_removal()?))
+                let is_pooled = self.config().pool_of(device).is_some();
+                self.update_as_owner(&unit, move |owner| Ok(owner.prepare_removal(is_pooled)?))
                     .await?
             }
             Request::Close => self.close_retired(&unit)?,

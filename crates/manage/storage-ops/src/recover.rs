@@ -1,0 +1,314 @@
+//! Continues without hosts that will never return. Nothing else ever gives up data, and this never runs by itself.
+
+use api::storage::StorageRecovery;
+use api::task::{Task, TaskKind};
+use api::{Result, problem};
+use changes::By;
+use cluster::State;
+use cluster::model::{Kind, Wish};
+use cluster::storage::{Host, Scheme, Stage, Storage};
+use storage_rules::report::facts;
+use storage_rules::request::{Keys, Step};
+use tasks::Running;
+use tokio::time::sleep;
+
+use crate::site::{Site, new_key};
+use crate::{StorageOps, goal, limits, requests};
+
+/// Checks the request, and starts the recovery. After an interruption, the administrator repeats it.
+#[boxed::future]
+pub async fn recover(ops: StorageOps, by: By, request: StorageRecovery) -> Result<Task> {
+    let site = ops.site()?;
+    let Ok(storage) = site.storage() else {
+        // The cluster was restored from a backup that is older than its storage.
+        site.adopt(site.node.name()).await?;
+        let layout = site.storage()?.layout;
+        let goal = goal::Goal::StorageLayout {
+            added: Vec::new(),
+            removed: Vec::new(),
+            scheme: layout.scheme,
+        };
+        return goal::start(
+            &ops,
+            &by,
+            TaskKind::Change,
+            "adopt",
+            &layout.pool,
+            Box::new(|running| goal.follow(site.ops, running)),
+        );
+    };
+    requests::check_confirmation(&storage.layout, &request.confirm)?;
+    let (disks, hosts): (Vec<_>, Vec<_>) = request
+        .lost
+        .into_iter()
+        .partition(|name| name.starts_with("osd."));
+    let (lost, disks) = (
+        lost_hosts(&site, &storage, &hosts)?,
+        lost_disks(&site, &storage, &disks)?,
+    );
+    if lost.is_empty() && disks.is_empty() {
+        return Err(problem!(
+            InvalidRequest,
+            "no lost host or disk of the storage was named"
+        )
+        .next("give `--lost` for each; `sanctum storage status` lists the hosts"));
+    }
+    let view = storage_rules::view::view(&storage, &ops.reports());
+    if view.state != "unavailable"
+        && (!disks.is_empty() || storage.layout.members().any(|host| lost.contains(&host.id)))
+    {
+        return Err(problem!(
+            Refused,
+            "the storage is not known to need a recovery: {}",
+            view.summary
+        )
+        .next("remove a dead host with `sanctum site remove HOST --force`"));
+    }
+    if view.copies == Some(0) {
+        site.look(check_roles_stopped)?;
+    }
+    let own = ops.clone();
+    goal::start(
+        &ops,
+        &by,
+        TaskKind::Change,
+        "recover",
+        &storage.layout.pool,
+        Box::new(|running| run(own, lost, disks, running)),
+    )
+}
+
+/// The IDs of the named hosts, which must be exactly those that do not respond.
+fn lost_hosts(site: &Site, storage: &Storage, names: &[String]) -> Result<Vec<u32>> {
+    let (layout, reports) = (&storage.layout, site.ops.reports());
+    let is_called =
+        |host: &Host, name: &String| host.name.eq_ignore_ascii_case(user_text::trim(name));
+    if !layout.servers().any(|host| {
+        host.name == site.node.name()
+            && reports
+                .get(&host.id)
+                .is_some_and(|it| !it.monitors.is_empty())
+    }) {
+        return Err(
+            problem!(Refused, "this host is not a working server of the storage")
+                .next("run the command on the surviving server"),
+        );
+    }
+    // A lost host without disks leaves the layout at once.
+    let is_known = |name: &String| {
+        layout.hosts.iter().any(|host| is_called(host, name))
+            || cluster_ops::site::services_of(&site.node, name).is_ok()
+    };
+    if !names.iter().all(is_known) {
+        return Err(problem!(
+            InvalidRequest,
+            "name the lost hosts as `sanctum storage status` lists them"
+        )
+        .next("give `--lost HOST` for each"));
+    }
+    let is_named = |host: &&Host| names.iter().any(|name| is_called(host, name));
+    for host in layout.members() {
+        let responds = reports.contains_key(&host.id)
+            || reports
+                .values()
+                .any(|it| it.hears(host, 0) || it.hears_monitor(host));
+        match (is_named(&host), responds) {
+            (true, true) => {
+                return Err(problem!(Refused, "{} still responds", host.name)
+                    .next("repair it, or switch it off for good"));
+            }
+            (false, false) => {
+                return Err(problem!(
+                    Refused,
+                    "{} does not respond, and may have newer data",
+                    host.name
+                )
+                .next("start it, or also name it with `--lost`"));
+            }
+            _ => {}
+        }
+    }
+    Ok(layout
+        .hosts
+        .iter()
+        .filter(is_named)
+        .map(|host| host.id)
+        .collect())
+}
+
+/// The numbers of the named disks, which must be down.
+fn lost_disks(site: &Site, storage: &Storage, names: &[String]) -> Result<Vec<u32>> {
+    let reports = site.ops.reports();
+    let find = |name: &String| {
+        let number = storage_rules::layout::find_disks(&storage.layout, &reports, name)?[0];
+        let responds = reports
+            .values()
+            .any(|it| it.disks.get(&number).is_some_and(|probe| probe.answers));
+        (!responds).then_some(number).ok_or_else(|| {
+            problem!(Refused, "{name} still responds").next("check `sanctum storage disk list`")
+        })
+    };
+    names.iter().map(find).collect()
+}
+
+/// A guest must not continue with memory that is newer than its disks, nor start before its disks have been checked.
+fn check_roles_stopped(state: &State) -> Result<()> {
+    let gateways = state.storage_gateways();
+    let is_replicated = |kind: &Kind| matches!(kind, Kind::Disk { disk } if state.disks.get(disk).is_some_and(|disk| gateways.iter().any(|san| disk.is_on(san))));
+    let running = state.roles.iter().filter(|(_, it)| {
+        (it.at.is_some() || it.role.wish == Wish::Online)
+            && it.role.resources.values().any(|it| is_replicated(&it.kind))
+    });
+    match Vec::from_iter(running.map(|(name, _)| name.as_str())).join(", ").as_str() {
+        "" => Ok(()),
+        names => Err(problem!(InUse, "the disks will go back in time, but these roles are not stopped: {names}")
+            .next("stop each with `sanctum vm stop --force` or `sanctum cluster role stop`, disconnect other initiators, then repeat the command; if blocked I/O keeps a role from stopping, reboot its node")),
+    }
+}
+
+#[boxed::future]
+async fn run(ops: StorageOps, lost: Vec<u32>, mut disks: Vec<u32>, running: Running) -> Result<()> {
+    let mut storage = ops.site()?.storage()?;
+    let is_alone = storage.layout.members().all(|host| {
+        lost.contains(&host.id)
+            || host.monitor.is_none()
+            || ops.site().is_ok_and(|it| it.node.name() == host.name)
+    });
+    if is_alone && ops.site()?.sync().await.is_err() {
+        running.step("force the cluster's quorum");
+        let (name, mut progress) = (
+            ops.site()?.look(|state| state.settings.name.clone()),
+            cluster_ops::Progress::new(|_| ()),
+        );
+        cluster_ops::lifecycle::force_quorum(ops.san.cluster(), &name, &mut progress)
+            .await
+            .map_err(host_ops::cluster_problem)?;
+    }
+    let site = ops.site()?;
+    site.sync().await?;
+    storage = site.storage()?;
+    let mut layout = storage.layout.clone();
+    layout
+        .hosts
+        .iter_mut()
+        .filter(|host| lost.contains(&host.id))
+        .for_each(Host::lose);
+    if layout.scheme == Scheme::Three && layout.servers().count() == 1 {
+        layout.scheme = Scheme::Two;
+    }
+    let must_force = is_alone
+        && layout
+            .hosts
+            .iter()
+            .any(|host| host.monitor == Some(Stage::Leaving));
+    if must_force {
+        storage.keys = site.seal(&Keys {
+            monitor: new_key()?,
+            ..site.keys(&storage)?
+        })?;
+    }
+    let own = layout
+        .member(site.node.name())
+        .filter(|own| !must_force || own.monitor == Some(Stage::Active))
+        .cloned();
+    let own = own.ok_or_else(|| {
+        problem!(Refused, "this server has no monitor")
+            .next("run the command on a server that has one")
+    })?;
+    disks.extend(
+        layout
+            .disks()
+            .filter(|(host, _)| host.lost)
+            .map(|(_, disk)| disk.number),
+    );
+    site.commit(Site::replacement(&storage, layout)).await?;
+    if must_force {
+        running.step("force Ceph's quorum");
+        let mut result = Ok(None);
+        // The leader's own steps may change the layout, or occupy the agent.
+        for _ in 0..limits::COMMIT_ATTEMPTS {
+            result = site.apply(&site.storage()?, &own, Step::ForceMonitor).await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result?;
+    }
+    let gave_up = resume(&site, &disks, &running).await?;
+    running.conclude(&conclusion(gave_up));
+    Ok(())
+}
+
+fn conclusion(gave_up: bool) -> String {
+    let state = match gave_up {
+        true => {
+            "Data was lost: a disk can be old, or a mixture of old and new blocks. Restore the VMs from backups"
+        }
+        false => {
+            "Anything that the lost hosts wrote while this server was down is missing; in that case, restore the VMs from backups"
+        }
+    };
+    format!(
+        "the storage serves I/O again. {state}. Then replace the lost disks. Run `sanctum site remove HOST --force` for each lost host, and erase it before you connect it again"
+    )
+}
+
+/// Returns whether the data of the `lost` disks had to be given up.
+#[boxed::future]
+async fn resume(site: &Site, lost: &[u32], running: &Running) -> Result<bool> {
+    let (mut advanced, mut gave_up, mut reason) =
+        (tasks::now(), false, "Ceph has no statistics".to_owned());
+    let mut steps = std::collections::BTreeSet::new();
+    while advanced.elapsed() < limits::IDLE_TIME && running.step("wait until Ceph serves all data")
+    {
+        sleep(limits::POLL).await;
+        let (storage, reports) = (site.storage()?, site.ops.reports());
+        let facts = facts(&reports).filter(|it| !lost.iter().any(|number| it.up.contains(number)));
+        let Some((facts, data)) = facts.and_then(|it| Some((it, it.data.as_ref()?))) else {
+            continue;
+        };
+        if !data.unavailable {
+            return Ok(gave_up);
+        }
+        let disks = Vec::from_iter(
+            storage
+                .layout
+                .members()
+                .flat_map(Host::data_disks)
+                .map(|disk| disk.number),
+        );
+        if let Some(number) = disks
+            .iter()
+            .find(|it| !lost.contains(it) && !facts.up.contains(it))
+        {
+            reason = format!(
+                "osd.{number} is down and may have the data; repair it, or also name it with `--lost`"
+            );
+        } else if data.copies(&|_| true) > 0 {
+            "too few copies exist; add disks".clone_into(&mut reason);
+            if !data.receivers.is_empty() && !data.stalled {
+                advanced = tasks::now();
+            }
+        } else {
+            site.look(check_roles_stopped)?;
+            (gave_up, reason) = (true, "some data has no usable copy".to_owned());
+            for host in Vec::from_iter(storage.layout.servers()) {
+                match site
+                    .apply(&storage, host, Step::GiveUp(lost.to_vec()))
+                    .await
+                {
+                    Ok(step) => {
+                        if steps.insert(step) {
+                            advanced = tasks::now();
+                        }
+                    }
+                    Err(problem) => reason = problem.what,
+                }
+            }
+        }
+    }
+    Err(
+        problem!(TimedOut, "the recovery has not finished: {reason}")
+            .next("check `sanctum storage status`, then repeat the command"),
+    )
+}

@@ -1,0 +1,1 @@
+"""Replicated storage, with real BlueStore OSDs on hosts that can lose power."""
