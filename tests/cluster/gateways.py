@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from ceph import cluster as ceph_cluster
@@ -32,6 +33,7 @@ class Gateways:
         number = len(self.hosts) + 1
         host = self.place.add_host(f"gw{number}", 20 + number)
         self._cleanup.callback(self.place.power_off, host)
+        host.install(self.place.san.programs)
         self.join(host)
         self.hosts.append(host)
         return host
@@ -88,12 +90,14 @@ class Gateways:
 
 
 @contextlib.contextmanager
-def gateway_site(context: Context) -> Iterator[Gateways]:
-    """A running cluster of two nodes, and a group of two gateways."""
+def gateway_site(context: Context, programs: Path | None = None) -> Iterator[Gateways]:
+    """A running cluster of two nodes, and a group of two gateways. `programs` holds another build."""
     if reason := ceph_cluster.unavailable():
         raise Skip(reason)
     with site(context, bridge=BRIDGE) as place, contextlib.ExitStack() as cleanup:
         assert place.san.node is not None
+        for host in place.machines:
+            host.install(programs or host.programs)
         ceph = Ceph(context.directory / "ceph", place.address(place.san), prefix=place.san.node.words([]))
         gateways = Gateways(place, cleanup.enter_context(ceph), cleanup)
         gateways.add()

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import struct
 import time
+from pathlib import Path
 
 from cluster import ledger
 from cluster.clustered import install_writer, is_whole, sanctum, status
@@ -16,9 +18,10 @@ from cluster.site import ROLE, Site
 from guest.setting import debian_kernel
 from harness import wait
 from harness.model import MIB, Rule
-from harness.runner import Context, case
+from harness.runner import Context, Skip, case
 from machines.bootable import beginning
 from machines.test_reservations import keeper_image
+from vms.test_upgrade import upgrade
 
 _PORT = 7702
 
@@ -170,6 +173,22 @@ def test_long_a_guest_reservation_survives_gateway_faults(context: Context) -> N
         with gateways.ceph.frozen():
             place.power_off(dead)
             time.sleep(15)  # The length of the stall.
+        keeper.keeps_running()
+
+
+@case(seconds=600)
+def test_long_a_guest_reservation_survives_an_upgrade(context: Context) -> None:
+    """Release 30bc503b starts the guest. It migrates between the releases, and then loses its gateway of that release."""
+    if not (previous := os.environ.get("SANCTUM_PREVIOUS")):
+        raise Skip("SANCTUM_PREVIOUS is not set")
+    with gateway_site(context, Path(previous)) as gateways:
+        place, keeper = gateways.place, _Keeper(context, gateways)
+        keeper.keeps_running()
+        upgrade(place, owner(place, "keeper"))
+        keeper.keeps_running()
+        for _ in range(4):
+            keeper.migrate()
+        place.power_off(keeper.gateway_as_owner())
         keeper.keeps_running()
 
 

@@ -257,6 +257,9 @@ fn gateway_upgrade(root: &Path) -> Vec<Figure> {
         measured("an upgrade of a gateway group", || {
             upgrade(&["ceph", "-k", "an_upgrade_keeps"])
         }),
+        measured("an upgrade under a guest with a reservation", || {
+            upgrade(&["cluster", "-k", "reservation_survives_an_upgrade"])
+        }),
         measured("an upgrade of a cluster and its SAN", || {
             upgrade(&["vms", "-k", "every_mix_of_releases or on_both_releases"])
         }),

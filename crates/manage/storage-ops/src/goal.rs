@@ -218,3 +218,52 @@ impl Goal {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use api::host_setup::SpareDisk;
+    use storage_rules::layout::{add_disk, add_host};
+    use storage_rules::report::{Data, Facts, Report};
+
+    use super::*;
+
+    #[test]
+    fn a_new_disk_counts_only_once_it_is_up_and_has_its_data() {
+        let (mut storage, uuid) = (Storage::default(), "new".to_owned());
+        let index = add_host(&mut storage.layout, "c", [0; 4].into());
+        let disk = SpareDisk {
+            name: "sdb".to_owned(),
+            size: 1 << 40,
+            model: String::new(),
+            serial: String::new(),
+            contents: None,
+            reusable: false,
+        };
+        add_disk(&mut storage.layout, index, &disk, uuid.clone()).unwrap();
+        let goal = Goal::StorageLayout {
+            added: vec![uuid],
+            removed: Vec::new(),
+            scheme: Scheme::Three,
+        };
+        let is_filled = |up: &[u32], receivers: Option<&[u32]>| {
+            let facts = Facts {
+                up: up.iter().copied().collect(),
+                data: receivers.map(|hosts| Data {
+                    receivers: hosts.iter().copied().collect(),
+                    ..Data::default()
+                }),
+                ..Facts::default()
+            };
+            let report = Report {
+                facts: Some(facts),
+                ..Report::default()
+            };
+            goal.is_filled(&storage, &[(0, report)].into())
+        };
+        assert!(is_filled(&[0], Some(&[])));
+        assert!(!is_filled(&[], Some(&[])));
+        assert!(!is_filled(&[0], Some(&[0])));
+        assert!(!is_filled(&[0], None));
+        assert!(!goal.is_filled(&storage, &Reports::new()));
+    }
+}
