@@ -189,7 +189,8 @@ pub(crate) fn become_daemon(home: &Home, name: &str) -> Result<()> {
     let (kind, id) = name.split_once('.').unwrap_or((name, &label));
     if let Some(disk) = own.disks.iter().find(|disk| disk.number.to_string() == id) {
         pin_address(own, "replace");
-        disks::link(disk)?;
+        // The agent searches for the disk. Here, a thread that waits for a hung disk would block `exec`.
+        tool::poll(limits::POLL, || disks::check_node(disk))?;
     }
     // The write-back of a file system on this storage needs these daemons, so they must never wait for it.
     let flusher =

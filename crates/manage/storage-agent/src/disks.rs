@@ -25,12 +25,16 @@ const NODES: &str = "/dev/sanctum-osd";
 #[repr(align(4096))]
 struct Block([u8; 4096]);
 
+fn device_path(name: &str) -> String {
+    format!("/dev/{}", name.replace('!', "/"))
+}
+
 fn open(name: &str, flags: OFlags, write: bool) -> io::Result<File> {
     File::options()
         .read(true)
         .write(write)
         .custom_flags(flags.bits().cast_signed())
-        .open(format!("/dev/{}", name.replace('!', "/")))
+        .open(device_path(name))
 }
 
 fn first_block(name: &str) -> io::Result<Block> {
@@ -85,7 +89,7 @@ fn is_local(name: &str) -> bool {
 }
 
 /// The kernel name of the disk with this label. A disk that hangs only delays the answer.
-pub(crate) fn find(disk: &Disk) -> Result<Option<String>> {
+fn find(disk: &Disk) -> Result<Option<String>> {
     // The disks whose last read has not returned.
     static READING: parking_lot::Mutex<Vec<(String, String)>> = parking_lot::Mutex::new(Vec::new());
     let blocks = tool::list("/sys/block".as_ref());
@@ -122,34 +126,52 @@ pub(crate) fn find(disk: &Disk) -> Result<Option<String>> {
 }
 
 fn needed(disk: &Disk) -> Result<String> {
-    find(disk)?.ok_or_else(|| {
-        problem!(
-            NotFound,
-            "the disk of osd.{} ({}) is missing",
-            disk.number,
-            disk.serial
-        )
-    })
+    find(disk)?.ok_or_else(|| missing(disk))
 }
 
-/// Creates the device node of an OSD, and returns its path.
+fn missing(disk: &Disk) -> api::Problem {
+    problem!(
+        NotFound,
+        "the disk of osd.{} ({}) is missing, or a second disk has its label",
+        disk.number,
+        disk.serial
+    )
+}
+
+/// Finds the disk of an OSD, and creates its device node. Returns the kernel name.
 pub(crate) fn link(disk: &Disk) -> Result<String> {
-    let (name, path) = (needed(disk)?, format!("{NODES}/{}", disk.uuid));
+    static LINKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let (name, path) = (needed(disk)?, node(disk));
+    let (_linking, draft) = (LINKING.lock(), format!("{path}.new"));
     let create = || -> io::Result<()> {
-        let device = open(&name, OFlags::empty(), false)?.metadata()?.rdev();
+        let device = fs::metadata(device_path(&name))?.rdev();
         fs::create_dir_all(NODES)?;
-        _ = fs::remove_file(&path);
+        _ = fs::remove_file(&draft);
         Ok(rustix::fs::mknodat(
             CWD,
-            &path,
+            &draft,
             FileType::BlockDevice,
             Mode::RUSR | Mode::WUSR,
             device,
         )?)
     };
     create().map_err(cannot(format!("create {path}")))?;
-    tool::run("chown", &["ceph:ceph", &path])?;
-    Ok(path)
+    tool::run("chown", &["ceph:ceph", &draft])?;
+    fs::rename(&draft, &path).map_err(cannot(format!("create {path}")))?;
+    Ok(name)
+}
+
+/// The path of an OSD's device node.
+pub(crate) fn node(disk: &Disk) -> String {
+    format!("{NODES}/{}", disk.uuid)
+}
+
+/// Fails unless the device node leads to the OSD's disk. This reads no other disk.
+pub(crate) fn check_node(disk: &Disk) -> Result<()> {
+    let found = label(node(disk).trim_start_matches("/dev/"));
+    (found.as_ref() == Some(&disk.uuid))
+        .then_some(())
+        .ok_or_else(|| missing(disk))
 }
 
 /// Replaces the first MiB of a disk that nothing has open exclusively.
@@ -259,7 +281,7 @@ pub(crate) fn reset(disk: &Disk) -> Result<()> {
 
 /// Erases the label of a removed disk, if the disk is still there.
 pub(crate) fn erase(disk: &Disk) -> Result<()> {
-    _ = fs::remove_file(format!("{NODES}/{}", disk.uuid));
+    _ = fs::remove_file(node(disk));
     find(disk)?.map_or(Ok(()), |name| {
         check_still_ours(&name).and_then(|()| write_label(&name, ""))
     })

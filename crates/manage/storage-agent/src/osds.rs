@@ -38,7 +38,8 @@ impl Work<'_> {
             let keyring = self.osd_keyring(&name)?;
             home.create(&name, &|draft| {
                 home.write(&format!("{draft}/keyring"), &keyring)?;
-                std::os::unix::fs::symlink(disks::link(disk)?, home.at(&format!("{draft}/block")))
+                disks::link(disk)?;
+                std::os::unix::fs::symlink(disks::node(disk), home.at(&format!("{draft}/block")))
                     .map_err(cannot("link the disk"))?;
                 home.run(
                     "ceph-osd",

@@ -91,7 +91,10 @@ impl Work<'_> {
                     .map(|(id, _)| id.clone()),
             );
             if let Some(first) = incomplete.first() {
-                self.mark_complete(&format!("osd.{}", disk.number), &incomplete)?;
+                *self.watch.repairing.lock() = Some(disk.number);
+                let marked = self.mark_complete(&format!("osd.{}", disk.number), &incomplete);
+                *self.watch.repairing.lock() = None;
+                marked?;
                 return Ok(Some(format!(
                     "accept the partial copy of placement group {first}"
                 )));

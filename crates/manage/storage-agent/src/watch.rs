@@ -28,6 +28,8 @@ pub(crate) struct Watch {
     /// The manager's statistics, and when their query began.
     statistics: Mutex<Option<(Arc<Value>, Instant)>>,
     seen: Mutex<Option<Seen>>,
+    /// For [`Report::repairing`].
+    pub(crate) repairing: Mutex<Option<u32>>,
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +96,7 @@ fn probe(address: SocketAddr) -> Shared<Probe> {
     )
 }
 
+/// Also keeps the device node current, which the OSD needs to start.
 fn follow_device(disk: Disk) -> Shared<(Option<String>, Instant)> {
     repeat(
         Arc::new(Mutex::new((None, now()))),
@@ -102,7 +105,7 @@ fn follow_device(disk: Disk) -> Shared<(Option<String>, Instant)> {
             let known = state.lock().0.clone();
             let found = known
                 .filter(|name: &String| disks::label(name).as_ref() == Some(&disk.uuid))
-                .or_else(|| disks::find(&disk).ok()?);
+                .or_else(|| disks::link(&disk).ok());
             *state.lock() = (found, now());
         },
     )
@@ -251,6 +254,7 @@ impl Watch {
             disks,
             monitors,
             facts,
+            repairing: *self.repairing.lock(),
             ..Report::default()
         };
         for (number, device) in &probes.devices {

@@ -141,6 +141,13 @@ fn lost_disks(site: &Site, storage: &Storage, names: &[String]) -> Result<Vec<u3
     let reports = site.ops.reports();
     let find = |name: &String| {
         let number = storage_rules::layout::find_disks(&storage.layout, &reports, name)?[0];
+        if reports.values().any(|it| it.repairing == Some(number)) {
+            return Err(problem!(
+                Busy,
+                "{name} works; a recovery has stopped it to repair its data"
+            )
+            .next("repeat the command without it"));
+        }
         let responds = reports
             .values()
             .any(|it| it.disks.get(&number).is_some_and(|probe| probe.answers));
@@ -263,6 +270,10 @@ async fn resume(site: &Site, lost: &[u32], running: &Running) -> Result<bool> {
     {
         sleep(limits::POLL).await;
         let (storage, reports) = (site.storage()?, site.ops.reports());
+        if reports.values().any(|it| it.repairing.is_some()) {
+            advanced = tasks::now();
+            continue;
+        }
         let facts = facts(&reports).filter(|it| !lost.iter().any(|number| it.up.contains(number)));
         let Some((facts, data)) = facts.and_then(|it| Some((it, it.data.as_ref()?))) else {
             continue;

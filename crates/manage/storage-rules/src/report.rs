@@ -30,6 +30,8 @@ pub struct Report {
     pub monitors: BTreeMap<u32, Probe>,
     /// The kernel names of its own disks. A missing disk has none.
     pub devices: BTreeMap<u32, String>,
+    /// The OSD that a recovery has stopped for Ceph's offline tool. That can take minutes on a large disk.
+    pub repairing: Option<u32>,
     /// Its gateway works. The node that collects the report adds this.
     #[serde(skip)]
     pub gateway: bool,
