@@ -189,7 +189,7 @@ def _layered_clones(ceph: ceph_cluster.Ceph, both: list[PoolClient]) -> None:
     delete(grandchild)
     with ThreadPoolExecutor() as threads:
         list(threads.map(delete, twins, both))
-    assert trash() == [kept]
+    wait.until("the source is freed", lambda: trash() == [kept])
     wait.until("the disks are gone", lambda: all(not one.san.cli.run("pool", "show", "main")["disks"] for one in both))
 
 

@@ -237,9 +237,13 @@ pub(crate) async fn delete(ops: &SanOps, by: &By, pool: &Pool, id: &str, epoch: 
     .await?;
     if pool.ceph_pool.is_some() {
         purge_trash(ops, pool, id).await?;
-        if let Err(problem) = purge_trash(ops, pool, "").await {
-            tracing::warn!(%problem, "cannot free a deleted disk; the next deletion tries again");
-        }
+        // Other images can be large, or still be in the middle of their own deletion.
+        let (ops, pool) = (ops.clone(), pool.clone());
+        boxed::spawn(async move {
+            if let Err(problem) = purge_trash(&ops, &pool, "").await {
+                tracing::warn!(%problem, "cannot free a deleted disk; the next deletion tries again");
+            }
+        });
     }
     Ok(())
 }
