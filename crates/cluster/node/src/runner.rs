@@ -183,7 +183,7 @@ impl Runner {
             News::Died(place) => self.agent.died(now, &place),
             News::Confirmed(asked) => {
                 self.agent.confirm(asked);
-                self.note_gap(asked);
+                self.note_gap(asked, now);
                 // First what the state of now says: an address that is not ours any more is not renewed.
                 self.step();
                 self.renew(asked).await;
@@ -198,9 +198,10 @@ impl Runner {
     }
 
     /// Tells afterwards of a time without a quorum: before, nobody would have noted it.
-    fn note_gap(&mut self, asked: Instant) {
+    fn note_gap(&mut self, asked: Instant, now: Instant) {
         let before = self.confirmed.replace(asked);
-        let gap = before.map(|before| asked.saturating_duration_since(before));
+        // The lease also ends, and the roles stop, if the request was in time and only its response was late.
+        let gap = before.map(|before| now.saturating_duration_since(before));
         if let Some(gap) = gap.filter(|gap| *gap > self.inner.timing.lease)
             && !self.inner.look(|state| state.stopped)
         {
