@@ -140,6 +140,9 @@ ALONE = (
     # They bound the pauses of the replicated storage.
     "storage/test_pauses.py::*",
     "manual/test_replicated.py::test_long_reboots*",
+    # Three servers with Ceph and a VM need both processors, or their nodes lose quorum.
+    "storage/test_changes.py::test_long_one_server_grows*",
+    "storage/test_main.py::test_long_three_servers*",
     # It compares the blackouts of two builds.
     "vms/test_blackout.py::*",
     # They fail if an overloaded machine delays a gateway for a second or two.
