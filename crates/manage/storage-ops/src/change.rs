@@ -206,6 +206,10 @@ impl Draft {
             remove: Vec::new(),
             copies: request.copies,
         };
+        if draft.storage().layout.stage == Stage::Active {
+            let ops = &draft.site.ops;
+            ops.await_statistics(limits::STATISTICS_TIME).await;
+        }
         let (old, reports) = (draft.storage().layout, draft.site.ops.reports());
         for word in &request.remove {
             draft

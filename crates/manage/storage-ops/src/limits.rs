@@ -14,6 +14,8 @@ pub(crate) const UPKEEP: Duration = Duration::from_secs(30);
 pub(crate) const REPORT_TIME: Duration = Duration::from_millis(1500);
 /// How long a host may take for one step. Copying data is not a step.
 pub(crate) const STEP_TIME: Duration = Duration::from_secs(60);
+/// How long a change waits for Ceph's statistics before it is checked without them.
+pub(crate) const STATISTICS_TIME: Duration = Duration::from_secs(10);
 /// How long a task follows a step that keeps failing.
 pub(crate) const ERROR_TIME: Duration = Duration::from_secs(90);
 /// How long a task follows a change that makes no progress.

@@ -7,7 +7,7 @@ use api::{Result, problem};
 use changes::By;
 use cluster::Command;
 use cluster::pool::PoolCommand;
-use cluster::storage::{Layout, Stage};
+use cluster::storage::{Host, Layout, Stage, Storage};
 use serde_json::json;
 use storage_rules::report::Report;
 use storage_rules::request::{Candidate, Request};
@@ -169,29 +169,22 @@ pub async fn destroy(ops: StorageOps, by: By, request: StorageConfirmation) -> R
 /// Refuses to remove a server from the site unless Ceph shows a copy of all data elsewhere.
 #[boxed::future]
 pub async fn check_removal(ops: &StorageOps, name: &str) -> Result<()> {
-    let began = tasks::now();
-    while let Ok(storage) = ops.site().and_then(|site| site.storage())
-        && storage.layout.stage == Stage::Active
-    {
-        let host = storage
-            .layout
-            .servers()
-            .find(|host| host.name.eq_ignore_ascii_case(user_text::trim(name)));
-        match host.map_or(Some(true), |host| {
-            storage_rules::view::is_dispensable(&storage, &ops.reports(), host)
-        }) {
-            Some(true) => break,
-            None if began.elapsed() < crate::limits::STEP_TIME / 2 => {
-                tokio::time::sleep(crate::limits::POLL).await
-            }
-            _ => return Err(problem!(
-                InUse,
-                "cannot remove {name}: it may have the only current copy of the replicated storage"
-            )
-            .next("start it; if it is gone for good, see `sanctum storage recover`")),
-        }
+    let storage = || ops.site().and_then(|site| site.storage());
+    let Storage { layout, .. } = storage().unwrap_or_default();
+    let is_named = |host: &&Host| host.name.eq_ignore_ascii_case(user_text::trim(name));
+    let host = layout.servers().find(is_named);
+    let Some(host) = host.filter(|_| layout.stage == Stage::Active) else {
+        return Ok(());
+    };
+    let reports = ops.await_statistics(crate::limits::STEP_TIME / 2).await;
+    if storage_rules::view::is_dispensable(&storage()?, &reports, host) == Some(true) {
+        return Ok(());
     }
-    Ok(())
+    Err(problem!(
+        InUse,
+        "cannot remove {name}: it may have the only current copy of the replicated storage"
+    )
+    .next("start it; if it is gone for good, see `sanctum storage recover`"))
 }
 
 /// Removes Ceph from a host that has left its site.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use san_ops::SanOps;
 use serde_json::{Value, json};
 use storage_rules::limits::REPORT_AGE_MAX;
-use storage_rules::report::{Report, Reports};
+use storage_rules::report::{Report, Reports, facts};
 use storage_rules::request::Request;
 
 node::routes! {
@@ -70,6 +70,19 @@ impl StorageOps {
     #[boxed::future]
     pub async fn report(self) -> Result<Value> {
         self.ask_agent(json!(Request::Report)).await
+    }
+
+    /// The reports, once they have Ceph's statistics or `limit` has passed. A node that has just joined has none.
+    #[boxed::future]
+    pub(crate) async fn await_statistics(&self, limit: Duration) -> Reports {
+        let began = tasks::now();
+        loop {
+            let reports = self.reports();
+            if facts(&reports).is_some_and(|it| it.data.is_some()) || began.elapsed() >= limit {
+                return reports;
+            }
+            tokio::time::sleep(crate::limits::TICK).await;
+        }
     }
 
     pub(crate) fn reports(&self) -> Reports {
