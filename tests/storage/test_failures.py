@@ -239,6 +239,7 @@ def test_long_two_copies_lose_recent_writes_with_a_disk(office):
     b.refuses(f"storage recover --lost {broken} --confirm {POOL}", "reboot its node")
     b.power_off()
     b.boot()
+    wait.until("the role has stopped", lambda: b.ask("cluster role show data").get("state") == "offline", SECONDS, 0.5)
     office.await_state("unavailable", by=b)
     assert "Data was lost" in b.run(f"storage recover --lost {broken} --confirm {POOL}")
     b.run(f"storage disk replace {broken} {b.disks.add()} --yes")

@@ -53,7 +53,11 @@ pub async fn recover(ops: StorageOps, by: By, request: StorageRecovery) -> Resul
         )
         .next("give `--lost` for each; `sanctum storage status` lists the hosts"));
     }
-    let view = storage_rules::view::view(&storage, &ops.reports());
+    let mut view = storage_rules::view::view(&storage, &ops.reports());
+    if view.state == "unknown" {
+        let reports = ops.await_statistics(limits::STATISTICS_TIME).await;
+        view = storage_rules::view::view(&storage, &reports);
+    }
     if view.state != "unavailable"
         && (!disks.is_empty() || storage.layout.members().any(|host| lost.contains(&host.id)))
     {
