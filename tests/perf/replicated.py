@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import statistics
+import tempfile
 import time
 from functools import partial
 from pathlib import Path
@@ -63,7 +64,7 @@ def rates(directory: Path, _charts: Path, rounds: int) -> Section:
     return section
 
 
-def resync(directory: Path, _charts: Path, _rounds: int) -> Section:
+def resync(_directory: Path, _charts: Path, _rounds: int) -> Section:
     """2.5 GiB change while a server is off, so it receives 5 GiB. The disks take 10 GiB of this machine's memory."""
     measures = {name: Measure(name, "ms", 1, more=False) for name in ("median", "99th percentile", "longest")}
     text = f"The time between the completions of a guest's writes, of which it makes one at a time. {_SETUP}"
@@ -73,7 +74,8 @@ def resync(directory: Path, _charts: Path, _rounds: int) -> Section:
         gaps = sorted(1000 * (end - start) for start, end in itertools.pairwise(times))
         section.add(case, OURS, **dict(zip(measures, (statistics.median(gaps), gaps[len(gaps) * 99 // 100], gaps[-1]), strict=True)))
 
-    with office(directory) as site:
+    # The usual directory is below /var, where a host's changes end with its boot.
+    with tempfile.TemporaryDirectory(prefix="sanctum-bench-") as directory, office(Path(directory)) as site:
         away, host = site.build(size=1 << 40)
         # Without its wait for the timer.
         create_vm(host, "web", image=boot_sector().replace(bytes.fromhex("fbf4"), bytes.fromhex("fb90")).ljust(1 << 20, b"\0"))
