@@ -140,7 +140,7 @@ const PYTHON: Stage = Stage {
 const ALONE: Stage = Stage {
     name: "alone",
     about: "end-to-end cases that need the machine for themselves",
-    minutes: 60,
+    minutes: 55,
     needs: &[Need::Debian, Need::Python],
     work: Work::Suites("alone", false),
 };
