@@ -42,10 +42,20 @@ struct State {
     wakers: Vec<std::task::Waker>,
     /// Raw operations that were refused, for the next turn.
     refused: Vec<Completion>,
-    /// The slot of the latest operation that another thread runs, and since when the reactor waits for it.
-    handover: Option<(u32, Option<Instant>)>,
+    /// The latest work that another thread runs, and since when the reactor waits for it.
+    handover: Option<(Work, Option<Instant>)>,
+    futures_handed_over: u64,
     entries: usize,
     closed: bool,
+}
+
+/// What another thread runs for a reactor.
+#[derive(Clone, Copy, PartialEq)]
+enum Work {
+    /// The operation in this slot.
+    Operation(u32),
+    /// The future of [`Io::hand_over`] with this number.
+    Future(u64),
 }
 
 /// One operation in flight.
@@ -81,6 +91,7 @@ impl Core {
             refused: Vec::new(),
             wakers: Vec::new(),
             handover: None,
+            futures_handed_over: 0,
             entries,
             closed: false,
         };
@@ -240,7 +251,7 @@ impl State {
                 || op.needs_worker()
                 || matches!(op, Op::Sync { .. } | Op::Allocate { .. })
             {
-                self.handover = Some((slot, None));
+                self.handover = Some((Work::Operation(slot), None));
             }
             entry.insert(Flight {
                 owner,
@@ -285,9 +296,13 @@ impl State {
         }
     }
 
+    fn end_handover(&mut self, work: Work) {
+        self.handover.take_if(|(latest, _)| *latest == work);
+    }
+
     fn finish(&mut self, finished: Finished) -> Told {
         let Finished { slot, outcome } = finished;
-        self.handover.take_if(|(latest, _)| *latest == slot);
+        self.end_handover(Work::Operation(slot));
         let slot = slot as usize;
         let Some(flight) = self.flights.get_mut(slot) else {
             debug_assert!(false, "slot {slot} ended twice");
@@ -389,6 +404,21 @@ impl Io {
     /// The reactor's clock as of its present turn.
     pub fn now(&self) -> Instant {
         self.core.now()
+    }
+
+    /// Awaits a future that the threads of a library complete. They may need the reactor's core, so the reactor does
+    /// not spin meanwhile, for at most [`HANDOVER_TIME`].
+    pub async fn hand_over<F: Future>(self, future: F) -> F::Output {
+        let work = {
+            let mut state = self.core.state.borrow_mut();
+            state.futures_handed_over += 1;
+            let work = Work::Future(state.futures_handed_over);
+            state.handover = Some((work, None));
+            work
+        };
+        let output = future.await;
+        self.core.state.borrow_mut().end_handover(work);
+        output
     }
 
     /// Runs one operation. It starts at the first poll; several may run at once in one future.

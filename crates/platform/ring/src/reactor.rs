@@ -383,3 +383,28 @@ fn earlier(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
         (one, other) => one.or(other),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+    use crate::limits::HANDOVER_TIME;
+
+    #[test]
+    fn spinning_pauses_while_a_library_runs_a_future() {
+        let options = Options {
+            driver: Some(DriverKind::Simulated),
+            ..Options::default()
+        };
+        let mut reactor = Reactor::new(&options).unwrap();
+        reactor.spawn(0, Box::pin(reactor.io().hand_over(ready(()))));
+        assert!(!reactor.core.awaits_thread());
+        reactor.turn(None, &mut Vec::new()).unwrap();
+
+        reactor.spawn(1, Box::pin(reactor.io().hand_over(pending())));
+        assert!(reactor.core.awaits_thread());
+        reactor.turn(Some(HANDOVER_TIME), &mut Vec::new()).unwrap();
+        assert!(!reactor.core.awaits_thread());
+    }
+}

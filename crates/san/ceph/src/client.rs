@@ -40,6 +40,19 @@ const OPTIONS: [(&str, &str); 15] = [
     ("err_to_stderr", "false"),
 ];
 
+/// These save processor time on each request. A release that lacks one of them works without it.
+const TUNING: [(&str, &str); 7] = [
+    // Without an admin socket or a log file, nothing can read the counters or the log in memory.
+    ("perf", "false"),
+    ("throttler_perf_counter", "false"),
+    ("debug_ms", "0/0"),
+    ("debug_objecter", "0/0"),
+    ("debug_rados", "0/0"),
+    ("debug_rbd", "0/0"),
+    // The callers limit their requests, and thus the responses.
+    ("ms_dispatch_throttle_bytes", "0"),
+];
+
 fn library() -> Result<&'static Library, Error> {
     Library::get().map_err(|reason| Error::Library { reason })
 }
@@ -191,6 +204,9 @@ fn connect(
     };
     for (option, value) in OPTIONS {
         set(option, value.as_bytes())?;
+    }
+    for (option, value) in TUNING {
+        let _ = set(option, value.as_bytes());
     }
     set(
         "client_mount_timeout",

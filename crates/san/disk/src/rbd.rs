@@ -220,8 +220,8 @@ impl Disk for RbdDisk {
         CacheMode::None
     }
 
-    fn execute(&self, _io: &Io, request: Request) -> Execution {
-        Box::pin(Arc::clone(&self.0).run(request))
+    fn execute(&self, io: &Io, request: Request) -> Execution {
+        Box::pin(io.clone().hand_over(Arc::clone(&self.0).run(request)))
     }
 
     fn broken(&self) -> Option<DiskError> {
