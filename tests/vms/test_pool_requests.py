@@ -39,6 +39,20 @@ def _pool(site: Site, *options: str, name: str = "main") -> PoolClient:
     return PoolClient(site.directory, name).grant(site.server)
 
 
+def _ceph_pool(context: Context) -> tuple[ceph_cluster.Ceph, list[PoolClient]]:
+    """A pool on Ceph, and one cluster's client at each of two gateways."""
+    if reason := ceph_cluster.unavailable():
+        pytest.skip(reason)
+    ceph = context.cleanup.enter_context(ceph_cluster.Ceph(context.directory / "ceph"))
+    first, second = Group(ceph, context.directory, context.cleanup).running()
+    with pytest.raises(CommandFailed, match="missing"):
+        first.cli.run("pool", "create", "main", "--ceph-pool", "missing")
+    first.cli.run("pool", "create", "main", "--ceph-pool", ceph_cluster.POOL, "--quota", "64M")
+    cluster = PoolClient(context.directory).grant(first)
+    wait.until("the pool is shared", lambda: [pool["cluster"] for pool in second.cli.run("pool", "list")] == ["mock"])
+    return ceph, [cluster, copy.copy(cluster).grant(second)]
+
+
 def _filled(cluster: PoolClient, size: int = 4 * MIB, group: str = "") -> dict:
     """A disk that has data and its owner's reservation."""
     disk = cluster.create(volume(size), group)
@@ -137,8 +151,9 @@ def _life_cycle(cluster: PoolClient, other: PoolClient, used_max: int = MIB - 1)
     assert {account["user"] for account in cli.run("chap", "list")} == {"initiator", "target"}
 
 
-def _layered_clones(ceph: ceph_cluster.Ceph, both: list[PoolClient]) -> None:
+def test_layered_clones(context: Context) -> None:
     """Clones keep their content when the source changes or is deleted. The last clone frees the source."""
+    ceph, both = _ceph_pool(context)
     cluster, run = both[0], both[0].san.cli.run
 
     def clone(source: dict, client: PoolClient = cluster) -> dict:
@@ -191,6 +206,7 @@ def _layered_clones(ceph: ceph_cluster.Ceph, both: list[PoolClient]) -> None:
         list(threads.map(delete, twins, both))
     wait.until("the source is freed", lambda: trash() == [kept])
     wait.until("the disks are gone", lambda: all(not one.san.cli.run("pool", "show", "main")["disks"] for one in both))
+    assert not ceph.rbd("ls").split()
 
 
 @pytest.mark.parametrize("kind", ["xfs", "ext4"])
@@ -202,19 +218,10 @@ def test_life_cycle(context: Context, kind: str) -> None:
 
 
 def test_long_life_cycle_across_gateways(context: Context) -> None:
-    if reason := ceph_cluster.unavailable():
-        pytest.skip(reason)
-    ceph = context.cleanup.enter_context(ceph_cluster.Ceph(context.directory / "ceph"))
-    first, second = Group(ceph, context.directory, context.cleanup).running()
-    with pytest.raises(CommandFailed, match="missing"):
-        first.cli.run("pool", "create", "main", "--ceph-pool", "missing")
-    first.cli.run("pool", "create", "main", "--ceph-pool", ceph_cluster.POOL, "--quota", "64M")
-    cluster = PoolClient(context.directory).grant(first)
-    wait.until("the pool is shared", lambda: [pool["cluster"] for pool in second.cli.run("pool", "list")] == ["mock"])
-    both = [cluster, copy.copy(cluster).grant(second)]
+    ceph, both = _ceph_pool(context)
+    cluster, first, second = both[0], both[0].san, both[1].san
     # An RBD image counts in whole objects, and each disk has one.
     _life_cycle(*both, used_max=4 * MIB)
-    _layered_clones(ceph, both)
     _race_snapshots(both)
     assert not ceph.rbd("ls").split()
     same = volume()
