@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.machine import DATA
 from cluster.site import PUBLIC, STORAGE
 from harness import wait
 from storage.leaders import lead
@@ -190,6 +191,10 @@ def test_long_b_never_returns(office, holders, catch_up):
     a.refuses(f"storage recover --lost {b} --confirm {POOL}", "not stopped: data")
     assert not any(osd["lost_at"] for osd in a.ceph("osd dump")["osds"])
     a.run("cluster role stop data")
+    if catch_up == "backfill":
+        a.sh("mount --bind /bin/false /usr/bin/ceph-objectstore-tool")
+        a.refuses(f"storage recover --lost {b} --confirm {POOL}", "cannot repair osd.")
+        a.sh("umount /usr/bin/ceph-objectstore-tool")
     assert "Data was lost" in a.run(f"storage recover --lost {b} --confirm {POOL}")
     a.run("cluster role confirm-fenced data --yes")
     a.run(f"site remove {b} --force --yes")
@@ -304,3 +309,7 @@ def test_long_the_only_osd_of_a_server_freezes(office):
     a.signal(a.osds()[0], "CONT")
     office.settle()
     data.verify()
+
+    # The agent restores a deleted device node, without which the OSD cannot start.
+    block = f"{DATA}/ceph/{a.osds()[0]}/block"
+    a.sh(f"rm $(readlink {block}); until [ -b {block} ]; do sleep 0.1; done", 30)

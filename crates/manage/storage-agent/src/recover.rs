@@ -1,6 +1,6 @@
 //! Gives up data, for `storage recover`.
 
-use api::Result;
+use api::{Result, problem};
 use ceph::Daemon;
 use cluster::storage::Host;
 use host_agent::tool;
@@ -42,8 +42,12 @@ pub(crate) fn best_copy(query: &Value, map: &Value) -> Option<u32> {
 }
 
 impl Work<'_> {
-    /// Takes the mildest step that is left, and returns a description if it took one.
+    /// Takes the mildest step that is left, and returns a description if it took one. A repair can outlast its
+    /// request, so the next request reports its failure, as `Cancelled`.
     pub(crate) fn give_up(&self, lost: &[u32]) -> Result<Waiting> {
+        if let Some(problem) = self.watch.failed_repair.lock().take() {
+            return Err(problem);
+        }
         let map = self.admin.read("osd dump")?;
         let pending = Vec::from_iter(lost.iter().filter(|number| {
             osd(&map, **number).is_some_and(|osd| osd["lost_at"].as_u64() < osd["up_from"].as_u64())
@@ -94,7 +98,12 @@ impl Work<'_> {
                 *self.watch.repairing.lock() = Some(disk.number);
                 let marked = self.mark_complete(&format!("osd.{}", disk.number), &incomplete);
                 *self.watch.repairing.lock() = None;
-                marked?;
+                if let Err(cause) = marked {
+                    let problem = problem!(Cancelled, "cannot repair osd.{}: {cause}", disk.number);
+                    tracing::error!(%problem, "the recovery has failed");
+                    *self.watch.failed_repair.lock() = Some(problem);
+                    return Ok(None);
+                }
                 return Ok(Some(format!(
                     "accept the partial copy of placement group {first}"
                 )));

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::Problem;
 use cluster::storage::{Disk, Layout};
 use host_agent::tool::now;
 use parking_lot::Mutex;
@@ -28,8 +29,10 @@ pub(crate) struct Watch {
     /// The manager's statistics, and when their query began.
     statistics: Mutex<Option<(Arc<Value>, Instant)>>,
     seen: Mutex<Option<Seen>>,
-    /// For [`Report::repairing`].
+    /// The OSD that a recovery has stopped to repair its data.
     pub(crate) repairing: Mutex<Option<u32>>,
+    /// The failure of a repair, until it has been reported.
+    pub(crate) failed_repair: Mutex<Option<Problem>>,
 }
 
 #[derive(Debug, Default)]
@@ -96,8 +99,9 @@ fn probe(address: SocketAddr) -> Shared<Probe> {
     )
 }
 
-/// Also keeps the device node current, which the OSD needs to start.
+/// Follows the kernel name of a disk, and keeps its device node current, which the OSD needs to start.
 fn follow_device(disk: Disk) -> Shared<(Option<String>, Instant)> {
+    let logged = Mutex::new(None);
     repeat(
         Arc::new(Mutex::new((None, now()))),
         limits::POLL,
@@ -105,8 +109,15 @@ fn follow_device(disk: Disk) -> Shared<(Option<String>, Instant)> {
             let known = state.lock().0.clone();
             let found = known
                 .filter(|name: &String| disks::label(name).as_ref() == Some(&disk.uuid))
-                .or_else(|| disks::link(&disk).ok());
-            *state.lock() = (found, now());
+                .filter(|_| disks::check_node(&disk).is_ok())
+                .map_or_else(|| disks::link(&disk), Ok);
+            let problem = found.clone().err();
+            if std::mem::replace(&mut *logged.lock(), problem.clone()) != problem
+                && let Some(problem) = problem
+            {
+                tracing::warn!(%problem, "osd.{} has no device", disk.number);
+            }
+            *state.lock() = (found.ok(), now());
         },
     )
 }

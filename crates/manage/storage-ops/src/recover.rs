@@ -2,7 +2,7 @@
 
 use api::storage::StorageRecovery;
 use api::task::{Task, TaskKind};
-use api::{Result, problem};
+use api::{Code, Result, problem};
 use changes::By;
 use cluster::State;
 use cluster::model::{Kind, Wish};
@@ -38,6 +38,10 @@ pub async fn recover(ops: StorageOps, by: By, request: StorageRecovery) -> Resul
         );
     };
     requests::check_confirmation(&storage.layout, &request.confirm)?;
+    // A host or disk may return during this wait, so every check follows it.
+    if storage_rules::view::view(&storage, &ops.reports()).state == "unknown" {
+        ops.await_statistics(limits::STATISTICS_TIME).await;
+    }
     let (disks, hosts): (Vec<_>, Vec<_>) = request
         .lost
         .into_iter()
@@ -53,11 +57,7 @@ pub async fn recover(ops: StorageOps, by: By, request: StorageRecovery) -> Resul
         )
         .next("give `--lost` for each; `sanctum storage status` lists the hosts"));
     }
-    let mut view = storage_rules::view::view(&storage, &ops.reports());
-    if view.state == "unknown" {
-        let reports = ops.await_statistics(limits::STATISTICS_TIME).await;
-        view = storage_rules::view::view(&storage, &reports);
-    }
+    let view = storage_rules::view::view(&storage, &ops.reports());
     if view.state != "unavailable"
         && (!disks.is_empty() || storage.layout.members().any(|host| lost.contains(&host.id)))
     {
@@ -316,6 +316,10 @@ async fn resume(site: &Site, lost: &[u32], running: &Running) -> Result<bool> {
                         if steps.insert(step) {
                             advanced = tasks::now();
                         }
+                    }
+                    Err(problem) if problem.code == Code::Cancelled => {
+                        return Err(problem!(Refused, "{}: {}", host.name, problem.what)
+                            .next("check the disk, then repeat the command"));
                     }
                     Err(problem) => reason = problem.what,
                 }
