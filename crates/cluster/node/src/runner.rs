@@ -208,6 +208,8 @@ impl Runner {
             let detail = format!("no quorum for {} s", gap.as_secs());
             let note = Note::new(Code::QuorumLost, &self.inner.options.name, &detail);
             self.inner.member.tell(note);
+            // Otherwise, the next response would report the same outage.
+            self.confirmed = Some(now);
         }
     }
 
