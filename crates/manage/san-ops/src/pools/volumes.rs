@@ -240,6 +240,9 @@ pub(crate) async fn delete(ops: &SanOps, by: &By, pool: &Pool, id: &str, epoch: 
         // Other images can be large, or still be in the middle of their own deletion.
         let (ops, pool) = (ops.clone(), pool.clone());
         boxed::spawn(async move {
+            // One at a time, so that requests find free Ceph calls.
+            static PURGING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+            let _purging = PURGING.lock().await;
             if let Err(problem) = purge_trash(&ops, &pool, "").await {
                 tracing::warn!(%problem, "cannot free a deleted disk; the next deletion tries again");
             }
