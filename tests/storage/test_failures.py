@@ -300,6 +300,18 @@ def test_long_without_exclusions_two_servers_stall(office):
         b.start("host")
 
 
+@pytest.mark.parametrize("office", [16, 18], indirect=True)
+def test_long_the_last_osds_return_after_they_are_marked_down(office):
+    """A brief exclusion does this. No other OSD is up to tell them."""
+    a, b = office.build()
+    a.power_off()
+    office.await_state("degraded")
+    before = b.ceph("osd dump")["epoch"]
+    b.ceph(f"osd down {' '.join(b.osds())}")
+    wait.until("B's disks are up again", lambda: sum(osd["up_from"] > before for osd in b.ceph("osd dump")["osds"]) == 2, 60, 1)
+    office.await_state("degraded")
+
+
 def test_long_the_only_osd_of_a_server_freezes(office):
     a, _, data = Pair(office, "aaa", disks=1, flags="--copies 2").arrange()
     with data.undisturbed("frozen OSD"):

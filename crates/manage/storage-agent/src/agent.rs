@@ -7,6 +7,7 @@ use cluster::storage::{Disk, Host, Layout, Stage};
 use host_agent::tool;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
+use storage_rules::limits::FACTS_AGE_MAX;
 use storage_rules::report::Report;
 use storage_rules::request::{Request, Setup, Step};
 
@@ -67,6 +68,7 @@ impl Agent {
                 tracing::warn!(%problem, "cannot start Ceph");
             }
         });
+        let agent = repeat(agent, limits::POLL, Self::refresh_maps);
         let agent = repeat(agent, limits::POLL / 2, |agent| {
             _ = agent
                 .server_setup()
@@ -77,6 +79,22 @@ impl Agent {
                 .server_setup()
                 .map(|setup| agent.watch.read_facts(&agent.admin, &setup.layout))
         })
+    }
+
+    /// An OSD learns that it was marked down only from an OSD that is up. Without one, it would never rejoin.
+    fn refresh_maps(&self) {
+        let report = self.watch.report();
+        let Some(facts) = report.facts.filter(|it| it.age < FACTS_AGE_MAX) else {
+            return;
+        };
+        for number in report.devices.keys() {
+            if self.watch.answers(*number)
+                && !facts.up.contains(number)
+                && let Err(error) = daemons::fetch_map(&self.home, *number)
+            {
+                tracing::debug!(%error, "osd.{number} cannot fetch Ceph's map");
+            }
+        }
     }
 
     fn setup(&self) -> Option<Arc<Setup>> {

@@ -3,6 +3,8 @@
 //! A daemon has the name of its directory: `mon`, `mgr` or `osd.NUMBER`. While it runs, it holds a lock on `NAME.pid`.
 
 use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
@@ -138,6 +140,14 @@ pub(crate) fn stop(home: &Home, name: &str) -> Result<Option<File>> {
     Ok(held)
 }
 
+/// Makes an OSD of this host fetch the latest OSD map.
+pub(crate) fn fetch_map(home: &Home, number: u32) -> io::Result<()> {
+    let mut socket = UnixStream::connect(home.at(&format!("osd.{number}/admin.sock")))?;
+    socket.set_read_timeout(Some(limits::POLL))?;
+    socket.write_all(b"{\"prefix\":\"get_latest_osdmap\"}\0")?;
+    io::copy(&mut socket, &mut io::sink()).map(drop)
+}
+
 /// Stops a daemon and deletes its directory.
 pub(crate) fn delete(home: &Home, name: &str) -> Result<()> {
     let _stopped = stop(home, name)?;
@@ -194,7 +204,7 @@ pub(crate) fn become_daemon(home: &Home, name: &str) -> Result<()> {
     }
     // The write-back of a file system on this storage needs these daemons, so they must never wait for it.
     let flusher =
-        rustix::process::configure_io_flusher_behavior(kind != "mgr").map_err(std::io::Error::from);
+        rustix::process::configure_io_flusher_behavior(kind != "mgr").map_err(io::Error::from);
     if let Err(error) = flusher.and_then(|()| {
         fs::write(
             "/proc/self/oom_score_adj",
