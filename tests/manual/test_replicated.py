@@ -78,7 +78,7 @@ def test_long_examples(site, hosts):
     lun = "iscsi://10.0.1.{}/iqn.2026-01.com.example:csv1/0"
     desk.check(f"qemu-io -f raw -c 'write -P 7 0 1M' {lun.format(11)}")
     hosts.power_off("node1")
-    wait.until("the takeover", lambda: {it["owner"] for it in query(site.host("node2"), "gateway status")["luns"]} == {"node2"}, SECONDS, 1)
+    wait.until("the takeover", lambda: {it.get("owner") for it in query(site.host("node2"), "gateway status")["luns"]} == {"node2"}, SECONDS, 1)
     desk.check(f"qemu-io -f raw -c 'read -P 7 0 1M' {lun.format(12)}")
 
 

@@ -198,7 +198,7 @@ def test_long_b_never_returns(office, holders, catch_up):
     assert "Data was lost" in a.run(f"storage recover --lost {b} --confirm {POOL}")
     a.run("cluster role confirm-fenced data --yes")
     a.run(f"site remove {b} --force --yes")
-    wait.until("the gateway serves", lambda: all(lun["owner"] == a.name for lun in a.ask("gateway status")["luns"]), SECONDS, 1)
+    wait.until("the gateway serves", lambda: all(lun.get("owner") == a.name for lun in a.ask("gateway status")["luns"]), SECONDS, 1)
     writer(office, "new", a, a)
     if catch_up == "none":
         a.machine.start(a.words("cluster role start data"))
