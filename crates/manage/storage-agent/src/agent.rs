@@ -14,7 +14,7 @@ use storage_rules::request::{Request, Setup, Step};
 use crate::admin::Admin;
 use crate::home::{self, Home, own};
 use crate::watch::{Watch, repeat};
-use crate::{check, daemons, disks, limits};
+use crate::{check, daemons, disks, limits, osds};
 
 /// What a step still waits for.
 pub(crate) type Waiting = Option<String>;
@@ -82,17 +82,27 @@ impl Agent {
     }
 
     /// An OSD learns that it was marked down only from an OSD that is up. Without one, it would never rejoin.
+    fn refresh_map(&self, own: &Host, number: u32) -> Result<()> {
+        // In an OSD that waits to boot, the request would cancel the subscription that ends the wait.
+        if daemons::ask_osd(&self.home, number, "status")?["state"] == "active"
+            && !osds::is_flagged(&self.admin.read("osd dump")?, own)
+        {
+            daemons::ask_osd(&self.home, number, "get_latest_osdmap")?;
+        }
+        Ok(())
+    }
+
     fn refresh_maps(&self) {
-        let report = self.watch.report();
-        let Some(facts) = report.facts.filter(|it| it.age < FACTS_AGE_MAX) else {
+        let (Some(setup), Some(facts)) = (self.setup(), self.watch.report().facts) else {
             return;
         };
-        for number in report.devices.keys() {
-            if self.watch.answers(*number)
-                && !facts.up.contains(number)
-                && let Err(error) = daemons::fetch_map(&self.home, *number)
+        let Ok(own) = own(&setup) else { return };
+        for number in own.data_disks().map(|disk| disk.number) {
+            if facts.age < FACTS_AGE_MAX
+                && !facts.up.contains(&number)
+                && let Err(problem) = self.refresh_map(own, number)
             {
-                tracing::debug!(%error, "osd.{number} cannot fetch Ceph's map");
+                tracing::debug!(%problem, "osd.{number} cannot fetch Ceph's map");
             }
         }
     }

@@ -3,7 +3,7 @@
 //! A daemon has the name of its directory: `mon`, `mgr` or `osd.NUMBER`. While it runs, it holds a lock on `NAME.pid`.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -12,6 +12,7 @@ use api::{Result, problem};
 use cluster::storage::{Host, Stage};
 use host_agent::tool;
 use rustix::process::{Pid, Signal};
+use serde_json::{Value, json};
 use storage_rules::request::Setup;
 
 use crate::home::{Home, own};
@@ -140,12 +141,18 @@ pub(crate) fn stop(home: &Home, name: &str) -> Result<Option<File>> {
     Ok(held)
 }
 
-/// Makes an OSD of this host fetch the latest OSD map.
-pub(crate) fn fetch_map(home: &Home, number: u32) -> io::Result<()> {
-    let mut socket = UnixStream::connect(home.at(&format!("osd.{number}/admin.sock")))?;
-    socket.set_read_timeout(Some(limits::POLL))?;
-    socket.write_all(b"{\"prefix\":\"get_latest_osdmap\"}\0")?;
-    io::copy(&mut socket, &mut io::sink()).map(drop)
+/// Runs a command on the admin socket of an OSD. The result is null if the response is not JSON.
+pub(crate) fn ask_osd(home: &Home, number: u32, command: &str) -> Result<Value> {
+    let ask = || -> io::Result<Value> {
+        let mut socket = UnixStream::connect(home.at(&format!("osd.{number}/admin.sock")))?;
+        socket.set_read_timeout(Some(limits::POLL))?;
+        socket.write_all(format!("{}\0", json!({"prefix": command})).as_bytes())?;
+        // The response starts with its length.
+        socket.read_exact(&mut [0; 4])?;
+        let response = io::BufReader::new(socket.take(limits::RESPONSE_BYTES_MAX));
+        Ok(serde_json::from_reader(response).unwrap_or_default())
+    };
+    ask().map_err(cannot(format!("send `{command}` to osd.{number}")))
 }
 
 /// Stops a daemon and deletes its directory.

@@ -16,6 +16,8 @@ pub(crate) const CALM_POLL: Duration = Duration::from_secs(4);
 pub(crate) const CALM_AFTER: Duration = Duration::from_secs(15);
 /// The pause between two checks of the daemons and disks.
 pub(crate) const POLL: Duration = Duration::from_secs(2);
+/// The longest response from the admin socket of an OSD.
+pub(crate) const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 /// How long a daemon may take to stop.
 pub(crate) const STOP_TIME: Duration = Duration::from_secs(30);
 /// How long a new OSD or monitor may take to join before that is reported as an error.

@@ -148,6 +148,7 @@ impl Work<'_> {
     }
 }
 
-fn is_flagged(map: &Value, host: &Host) -> bool {
+/// Whether Ceph keeps the OSDs of a host down.
+pub(crate) fn is_flagged(map: &Value, host: &Host) -> bool {
     list(&map["crush_node_flags"][host.label()]).contains(&json!("noup"))
 }
