@@ -304,6 +304,9 @@ def test_long_without_exclusions_two_servers_stall(office):
 def test_long_the_last_osds_return_after_they_are_marked_down(office):
     """A brief exclusion does this. No other OSD is up to tell them."""
     a, b = office.build()
+    # A reboot can repeat a process ID, so it must not be what identifies an OSD's instance.
+    nonces = {osd["public_addr"].rpartition("/")[2] for osd in a.ceph("osd dump")["osds"]}
+    assert a.sh(f"cat {DATA}/ceph/{a.osds()[0]}.pid").strip() not in nonces
     a.power_off()
     office.await_state("degraded")
     before = b.ceph("osd dump")["epoch"]

@@ -235,6 +235,9 @@ pub(crate) fn become_daemon(home: &Home, name: &str) -> Result<()> {
     Err(cannot(format!("start ceph-{kind}"))(
         command
             .env("TCMALLOC_MAX_TOTAL_THREAD_CACHE_BYTES", "134217728")
+            // By default, the process ID tells a daemon from its predecessor. If a reboot repeats the ID, the monitors
+            // take an OSD's start for a duplicate, and its placement groups never peer.
+            .env("CEPH_USE_RANDOM_NONCE", "1")
             .stdin(held)
             .exec(),
     ))
