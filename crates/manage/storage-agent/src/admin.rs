@@ -35,6 +35,11 @@ pub(crate) fn is_up(map: &Value, number: u32) -> bool {
     osd(map, number).is_some_and(|osd| osd["up"] == 1)
 }
 
+/// Whether Ceph keeps the OSDs of a host down.
+pub(crate) fn is_flagged(map: &Value, host: &Host) -> bool {
+    list(&map["crush_node_flags"][host.label()]).contains(&json!("noup"))
+}
+
 impl Admin {
     pub(crate) const fn new(home: Home) -> Self {
         Self {

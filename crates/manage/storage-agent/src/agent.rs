@@ -11,10 +11,10 @@ use storage_rules::limits::FACTS_AGE_MAX;
 use storage_rules::report::Report;
 use storage_rules::request::{Request, Setup, Step};
 
-use crate::admin::Admin;
+use crate::admin::{Admin, is_flagged};
 use crate::home::{self, Home, own};
 use crate::watch::{Watch, repeat};
-use crate::{check, daemons, disks, limits, osds};
+use crate::{check, daemons, disks, limits};
 
 /// What a step still waits for.
 pub(crate) type Waiting = Option<String>;
@@ -85,7 +85,7 @@ impl Agent {
     fn refresh_map(&self, own: &Host, number: u32) -> Result<()> {
         // In an OSD that waits to boot, the request would cancel the subscription that ends the wait.
         if daemons::ask_osd(&self.home, number, "status")?["state"] == "active"
-            && !osds::is_flagged(&self.admin.read("osd dump")?, own)
+            && !is_flagged(&self.admin.read("osd dump")?, own)
         {
             daemons::ask_osd(&self.home, number, "get_latest_osdmap")?;
         }

@@ -8,7 +8,7 @@ use cluster::storage::{Disk, Host};
 use host_agent::tool;
 use serde_json::{Value, json};
 
-use crate::admin::{is_up, list, osd};
+use crate::admin::{is_flagged, is_up, osd};
 use crate::agent::{Waiting, Work};
 use crate::{cannot, daemons, disks, limits};
 
@@ -146,9 +146,4 @@ impl Work<'_> {
         );
         results.into_iter().collect()
     }
-}
-
-/// Whether Ceph keeps the OSDs of a host down.
-pub(crate) fn is_flagged(map: &Value, host: &Host) -> bool {
-    list(&map["crush_node_flags"][host.label()]).contains(&json!("noup"))
 }
