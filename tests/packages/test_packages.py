@@ -20,7 +20,7 @@ from qemu_tools.test_programs import run
 _UNITS = "/lib/systemd/system"
 _DATA = "/var/lib/sanctum/san"
 #: What `systemd-analyze security` may say at most, in tenths: 0 is a cage, 100 none.
-_EXPOSURE = {"san": 21, "witness": 20, "branch": 20, "node": 91, "host": 96}
+_EXPOSURE = {"san": 20, "witness": 20, "branch": 20, "node": 91, "host": 96}
 #: Runs a program that others can find.
 _NOTED = 'echo $$ >/run/service.pid; exec "$@"'
 
