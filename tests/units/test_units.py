@@ -22,6 +22,8 @@ from units.machine import booted, furnish
 _SAN = "sanctum-san"
 #: Under QEMU's own translation all takes many times as long.
 _PATIENCE = 120
+#: The kernel's process flags PF_MEMALLOC_NOIO and PF_LOCAL_THROTTLE.
+_FLUSHER = 0x180000
 
 
 def _is(guest: Guest, unit: str, name: str) -> str:
@@ -97,6 +99,16 @@ def _node_keeps_its_disk(guest: Guest, url: str) -> None:
     say("initiator", "disconnect", made["attachment"]["id"])
 
 
+def _san_is_protected(guest: Guest) -> bool:
+    """Whether the SAN has the I/O flusher flag and OOM protection. No thread may have kept a capability."""
+    process = f"/proc/{_is(guest, _SAN, 'MainPID')}"
+    kept = guest.run(f"grep -hsE '^Cap(Inh|Prm|Eff|Amb)' {process}/task/*/status | cut -f2 | sort -u").good()
+    expect_equal(kept.strip(), "0" * 16, "capabilities")
+    is_flusher = int(guest.run(f"cat {process}/stat").good().split()[8]) & _FLUSHER == _FLUSHER
+    expect_equal(int(guest.run(f"cat {process}/oom_score_adj").good()), -900 * is_flusher, "OOM protection")
+    return is_flusher
+
+
 def _lun(guest: Guest) -> tuple[str, list[str]]:
     """The SAN's LUN as libiscsi's programs take it from outside, and the secrets."""
     kept = tomllib.loads(guest.run("cat /var/lib/sanctum/san/secrets/secrets.toml").good())
@@ -152,7 +164,10 @@ def _story(context: Context, guest: Guest, newer: list[str]) -> None:
     guest.run("systemctl is-active sanctum-witness").good()
     _setup(guest, "--role", "branch")
     guest.run("sanctum branch status").good()
+    expect(not _san_is_protected(guest), "a SAN without a node needs no protection from memory pressure")
     _node_keeps_its_disk(guest, url)
+    _comes_back(guest, "a restart", _SAN, f"systemctl restart {_SAN}")
+    expect(_san_is_protected(guest), "a SAN on a node is protected from memory pressure")
     journal = guest.run("journalctl --no-pager", _PATIENCE).good()
     expect("watchdog" in journal.lower(), "the journal tells why the frozen service was ended")
     secrets.append(guest.run("cat /var/lib/sanctum/san/people/setup-secret").good().strip())

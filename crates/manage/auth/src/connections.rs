@@ -44,7 +44,7 @@ impl Places {
 
     /// A place for this peer, unless they have their share. Who the kernel does not know is a user
     /// of their own.
-    pub fn take(&self, any: OwnedSemaphorePermit, peer: Option<Peer>) -> Option<Place> {
+    pub fn take(&self, any: OwnedSemaphorePermit, peer: Option<&Peer>) -> Option<Place> {
         if peer.is_some_and(Peer::is_own) {
             return Some(Place {
                 _any: any,
@@ -95,7 +95,7 @@ mod tests {
             for uid in first..first + 5 {
                 for _ in 0..=limits::USER_CONNECTIONS_MAX {
                     let any = Arc::clone(&places.all).try_acquire_owned().unwrap();
-                    taken.extend(places.take(any, user(uid)));
+                    taken.extend(places.take(any, user(uid).as_ref()));
                 }
             }
             taken.len()
@@ -106,13 +106,16 @@ mod tests {
         assert!(places.take(any, None).is_none());
         // Root comes in all the same.
         let any = places.free().await.unwrap();
-        assert!(places.take(any, user(0)).is_some());
+        assert!(places.take(any, user(0).as_ref()).is_some());
 
         taken.truncate(limits::USER_CONNECTIONS_MAX);
         let any = places.free().await.unwrap();
-        assert!(places.take(any, user(4000)).is_none(), "has their share");
+        assert!(
+            places.take(any, user(4000).as_ref()).is_none(),
+            "has their share"
+        );
         let any = places.free().await.unwrap();
-        assert!(places.take(any, user(4001)).is_some());
+        assert!(places.take(any, user(4001).as_ref()).is_some());
         taken.clear();
         assert!(places.others.lock().is_empty());
         assert_eq!(places.all.available_permits(), limits::CONNECTIONS_MAX);

@@ -5,6 +5,8 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
 
 use api::people::UserRole;
 use rustix::process::geteuid;
@@ -14,11 +16,12 @@ use crate::caller::{Caller, Credential};
 use crate::limits;
 
 /// Who is at the other end of a connection, as the kernel knew it when it was made.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Peer {
     uid: u32,
     gid: u32,
-    pid: Option<i32>,
+    /// The supplementary groups. They come from the socket, because the units hide other users' processes.
+    groups: Arc<[Gid]>,
 }
 
 /// A group by its number.
@@ -31,33 +34,33 @@ impl Peer {
         Some(Self {
             uid: peer.uid(),
             gid: peer.gid(),
-            pid: peer.pid(),
+            groups: ring::peer_groups(stream.as_fd()).unwrap_or_default().into(),
         })
     }
 
     /// A peer of which only the user is known.
     #[cfg(test)]
-    pub(crate) const fn of_user(uid: u32) -> Self {
+    pub(crate) fn of_user(uid: u32) -> Self {
         Self {
             uid,
             gid: u32::MAX,
-            pid: None,
+            groups: Arc::default(),
         }
     }
 
     /// Their user's number.
-    pub const fn uid(self) -> u32 {
+    pub const fn uid(&self) -> u32 {
         self.uid
     }
 
     /// They are root or the service's own user.
-    pub fn is_own(self) -> bool {
+    pub fn is_own(&self) -> bool {
         self.uid == 0 || self.uid == geteuid().as_raw()
     }
 
     /// Who they are by their number alone: what is left where the system's files do not answer. Who
     /// needs no group is let in all the same.
-    pub(crate) fn by_number(self) -> Caller {
+    pub(crate) fn by_number(&self) -> Caller {
         Caller {
             name: format!("uid {}", self.uid),
             role: all_or_nothing(self.is_own()),
@@ -66,14 +69,10 @@ impl Peer {
     }
 
     /// What they may do now, when the service is open to `group`. Looks at the system's files.
-    pub fn caller(self, group: Option<Gid>) -> Caller {
-        let Self { uid, gid, pid } = self;
-        let name = user_name(uid);
-        let member = |group| {
-            gid == group
-                || pid.is_some_and(|pid| process_groups(pid, uid).contains(&group))
-                || is_member(&name, group)
-        };
+    pub fn caller(&self, group: Option<Gid>) -> Caller {
+        let name = user_name(self.uid);
+        let member =
+            |group| self.gid == group || self.groups.contains(&group) || is_member(&name, group);
         let role = all_or_nothing(self.is_own() || group.is_some_and(member));
         let proof = Credential::Here;
         Caller { name, role, proof }
@@ -93,24 +92,6 @@ impl Caller {
             _ => own,
         }
     }
-}
-
-/// Supplementary groups of a process that still runs as `uid`. Empty when it is gone or another
-/// user's: a process id can be used again, and then the answer would be about someone else.
-fn process_groups(pid: i32, uid: u32) -> Vec<Gid> {
-    groups_in_status(&read(&format!("/proc/{pid}/status")), uid).unwrap_or_default()
-}
-
-fn groups_in_status(status: &str, uid: u32) -> Option<Vec<Gid>> {
-    let field = |name| status.lines().find_map(|line| line.strip_prefix(name));
-    let real: u32 = field("Uid:")?.split_whitespace().nth(1)?.parse().ok()?;
-    if real != uid {
-        return None;
-    }
-    field("Groups:")?
-        .split_whitespace()
-        .map(|gid| gid.parse().ok())
-        .collect()
 }
 
 /// Members that `/etc/group` names.
@@ -169,16 +150,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_count_only_for_the_same_user() {
-        let status =
-            "Name:\tx\nUid:\t1000\t1001\t1000\t1000\nGid:\t5\t5\t5\t5\nGroups:\t4 24 1000 \n";
-        assert_eq!(groups_in_status(status, 1001), Some(vec![4, 24, 1000]));
-        assert_eq!(groups_in_status(status, 1000), None);
-        assert_eq!(groups_in_status("Name:\tx\n", 1000), None);
-        assert_eq!(
-            groups_in_status("Uid:\t0\t0\t0\t0\nGroups:\n", 0),
-            Some(vec![])
-        );
+    fn a_supplementary_group_gives_access() {
+        let member = Peer {
+            groups: [4, 4711].into(),
+            ..Peer::of_user(u32::MAX - 1)
+        };
+        assert!(member.caller(Some(4711)).role.is_some());
+        assert!(member.caller(Some(4712)).role.is_none());
     }
 
     #[test]
@@ -204,7 +182,7 @@ mod tests {
         let stranger = Peer {
             uid: u32::MAX - 1,
             gid: 4711,
-            pid: None,
+            groups: Arc::default(),
         };
         assert!(stranger.caller(None).role.is_none());
         assert!(stranger.caller(Some(4711)).role.is_some());

@@ -51,9 +51,9 @@ impl SocketAccess {
     /// Who a peer is, and whether they may come in. Asked for each request: a connection that stays
     /// open does not keep a right that was taken away.
     #[boxed::future]
-    pub async fn caller(&self, peer: Peer) -> Caller {
-        let group = self.group();
-        let look = move || peer.caller(group);
+    pub async fn caller(&self, peer: &Peer) -> Caller {
+        let (group, owned) = (self.group(), peer.clone());
+        let look = move || owned.caller(group);
         self.look_up(peer, limits::CALLER_TIME_MAX, look).await
     }
 
@@ -61,7 +61,7 @@ impl SocketAccess {
     /// thread is left behind, and the peer is known by their number alone.
     async fn look_up(
         &self,
-        peer: Peer,
+        peer: &Peer,
         bound: Duration,
         look: impl FnOnce() -> Caller + Send + 'static,
     ) -> Caller {
@@ -128,7 +128,7 @@ mod tests {
     async fn where_the_users_cannot_be_looked_up_root_comes_in_and_members_do_not() {
         let dir = tempfile::tempdir().unwrap();
         let door = SocketAccess::new(Socket::listen(&dir.path().join("api.sock")).unwrap());
-        let (root, other) = (Peer::of_user(0), Peer::of_user(u32::MAX - 1));
+        let (root, other) = (&Peer::of_user(0), &Peer::of_user(u32::MAX - 1));
         let member = || Caller {
             name: "member".to_owned(),
             role: Some(UserRole::Operator),

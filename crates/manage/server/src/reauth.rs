@@ -35,7 +35,7 @@ impl Authorization {
         Some(Self {
             caller: extensions.get::<Caller>()?.clone(),
             headers: headers.clone(),
-            peer: extensions.get::<Peer>().copied(),
+            peer: extensions.get::<Peer>().cloned(),
             forwarder: extensions.get().cloned(),
         })
     }
@@ -45,7 +45,7 @@ impl Authorization {
         if let Some(Forwarder { app, sender }) = &self.forwarder {
             return host_ops::site::lists(app, sender);
         }
-        if let Some(peer) = self.peer.filter(|peer| !peer.is_own()) {
+        if let Some(peer) = self.peer.as_ref().filter(|peer| !peer.is_own()) {
             return admin.socket_access().caller(peer).await.role >= self.caller.role;
         }
         admin.auth().goes_on(&self.caller, &self.headers)

@@ -47,7 +47,7 @@ pub async fn serve(
             }
         };
         let peer = Peer::of(&stream);
-        let Some(place) = places.take(free, peer) else {
+        let Some(place) = places.take(free, peer.as_ref()) else {
             tracing::debug!(
                 ?peer,
                 "a user has too many connections to the management socket"
@@ -92,10 +92,10 @@ async fn connection(
     mut stop: watch::Receiver<bool>,
 ) {
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
-        let (admin, router) = (admin.clone(), router.clone());
+        let (admin, router, peer) = (admin.clone(), router.clone(), peer.clone());
         async move {
             if let Some(peer) = peer {
-                let caller = admin.socket_access().caller(peer).await;
+                let caller = admin.socket_access().caller(&peer).await;
                 request.extensions_mut().insert(caller);
                 request.extensions_mut().insert(peer);
                 request

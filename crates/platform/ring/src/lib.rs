@@ -88,7 +88,7 @@
 //!
 //! # Where the `unsafe` is
 //!
-//! In six places, each with its reasons: file leases (`lease.rs`), aligned memory ([`buffer`], [`chunk`]), the block device ioctls
+//! In seven places, each with its reasons: file leases (`lease.rs`), a socket option (`peer.rs`), aligned memory ([`buffer`], [`chunk`]), the block device ioctls
 //! (`driver/blocking.rs`), and what io_uring and asynchronous I/O are given pointers to (`driver/uring.rs`,
 //! `driver/aio.rs`, whose module comments state what lives how long).
 
@@ -103,6 +103,7 @@ mod lease;
 pub mod limits;
 mod load;
 pub mod op;
+mod peer;
 mod probe;
 pub mod reactor;
 mod signal;
@@ -117,6 +118,7 @@ pub use io::{Io, Run};
 pub use lease::has_writer;
 pub use load::DiskLoad;
 pub use op::{AllocateMode, Completion, Fd, Op, Outcome, Part, SendList, shutdown};
+pub use peer::peer_groups;
 pub use probe::{Probe, probe};
 pub use reactor::{Event, Options, Reactor};
 pub use signal::Waker;

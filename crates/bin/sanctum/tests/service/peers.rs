@@ -72,6 +72,25 @@ fn strangers_are_kept_out_and_group_members_let_in() {
     crate::harness::run_with(&mut service.command("settings apply -"), &text).ok();
     assert_eq!(mode(), 0o660);
     run(&mut stranger(&site, &service)).ok();
+
+    // A user from a directory is not in /etc/group, and can have many supplementary groups.
+    let with_groups = |last: u32| {
+        let groups = String::from_iter((50_000..50_300).map(|group| format!("{group},")));
+        run(Command::new("setpriv")
+            .args([
+                "--reuid=54321",
+                "--regid=54321",
+                &format!("--groups={groups}{last}"),
+            ])
+            .arg(site.scratch("sanctum-copy"))
+            .arg("status")
+            .env("SANCTUM_SOCKET", &service.socket)
+            .current_dir("/"))
+    };
+    with_groups(STRANGER).ok();
+    std::fs::set_permissions(&service.socket, PermissionsExt::from_mode(0o666)).unwrap();
+    with_groups(STRANGER - 1).fails(1, &["has no access to the management socket"]);
+
     service.run("settings rollback 1").ok();
     run(&mut stranger(&site, &service)).fails(3, &["Permission denied"]);
 }
