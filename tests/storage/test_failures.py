@@ -1,5 +1,10 @@
 """The failure table of docs/replicated-storage.md. A fails first, and a verifying role runs on B."""
 
+import contextlib
+import fcntl
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from cluster.machine import DATA
@@ -205,6 +210,55 @@ def test_long_b_never_returns(office, holders, catch_up):
         wait.until("the role finds the old data", lambda: data.lines("stale"), SECONDS, 1)
 
 
+@contextlib.contextmanager
+def blocked(path):
+    """Makes a process that opens the file wait, for up to 45 s. The result tells whether one does."""
+    with path.open("rb") as file:
+        fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        yield lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) != fcntl.F_WRLCK
+
+
+@pytest.mark.parametrize("witness_returns", [True, False])
+def test_long_b_returns_while_a_recovery_forces_the_quorum(office, witness_returns):
+    (a, b, data), witness = Pair(office, "bbb").arrange(), office.witness
+    a.power_off()
+    data.verify()
+    b.power_off()
+    a.boot()
+    office.await_state("excluded", b)
+    witness.power_off()
+    wait.until("Ceph has no quorum", lambda: "no quorum" in office.status()["summary"], SECONDS, 1)
+
+    # The node reads its keyring when it restarts with the forced quorum.
+    (keyring,) = a.machine.data.glob("node/**/keyring")
+    with ThreadPoolExecutor() as pool, blocked(keyring) as is_waiting:
+        refused = pool.submit(a.refuses, f"storage recover --lost {b},{witness} --confirm {POOL}", f"{b} responds again")
+        wait.until("the quorum is being forced", lambda: is_waiting() or refused.done(), SECONDS, 0.1)
+        b.boot()
+        if witness_returns:
+            witness.boot()
+        a.ceph("quorum_status")
+    refused.result()
+    assert not any(osd["lost_at"] for osd in a.ceph("osd dump")["osds"])
+
+    # The manual's steps keep all of B's writes, and its disks.
+    b.run("cluster forget --yes")
+    a.run(f"site add {b.run(f'site prepare {b.listen}')}")
+    if witness_returns:
+        witness.run("cluster forget --witness-of office --yes")
+        a.run(f"cluster witness set {witness}")
+    else:
+        wait.until("the witness is down", lambda: "witness-lost" in office.checks(), SECONDS, 1)
+        a.run("cluster witness remove")
+        a.run(f"site remove {witness} --force --yes")
+        witness.reinstall()
+        a.run(f"site add {witness.prepare()}")
+    office.settle()
+    data.verify()
+    assert a.ceph("osd ls") == [0, 1, 2, 3]
+
+
 @each_host
 def test_long_a_server_and_then_a_disk_or_the_witness_fail(office, holders):
     pair = Pair(office, holders)
@@ -313,6 +367,24 @@ def test_long_the_last_osds_return_after_they_are_marked_down(office):
     b.ceph(f"osd down {' '.join(b.osds())}")
     wait.until("B's disks are up again", lambda: sum(osd["up_from"] > before for osd in b.ceph("osd dump")["osds"]) == 2, 60, 1)
     office.await_state("degraded")
+
+
+@pytest.mark.parametrize("office", [16, 18], indirect=True)
+def test_long_an_osd_that_hangs_in_its_start_is_reported(office):
+    """With these flags, the OSD responds to probes and stays up in Ceph's map, but never finishes its start."""
+    a, b = office.build()
+    office.settle()
+    for flag in ("nodown", "noup"):
+        a.ceph(f"osd set {flag}")
+    a.signal(stuck := a.osds()[0], "KILL")
+    wait.until("health reports the disk", lambda: "replicas-disk" in office.checks(), SECONDS, 1)
+    view = office.status(b)
+    assert a.ceph("osd stat")["num_up_osds"] == 4
+    assert view["state"] != "healthy" and not view[b.name]["may_reboot"]
+    assert [disk["id"] for disk in view[a.name]["disks"] if disk["state"] == "down"] == [stuck]
+    for flag in ("nodown", "noup"):
+        a.ceph(f"osd unset {flag}")
+    office.settle()
 
 
 def test_long_the_only_osd_of_a_server_freezes(office):

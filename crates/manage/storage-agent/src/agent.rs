@@ -81,11 +81,11 @@ impl Agent {
         })
     }
 
+    /// Makes an OSD fetch the latest map.
     /// An OSD learns that it was marked down only from an OSD that is up. Without one, it would never rejoin.
     fn refresh_map(&self, own: &Host, number: u32) -> Result<()> {
         // In an OSD that waits to boot, the request would cancel the subscription that ends the wait.
-        if daemons::ask_osd(&self.home, number, "status")?["state"] == "active"
-            && !is_flagged(&self.admin.read("osd dump")?, own)
+        if daemons::is_active(&self.home, number) && !is_flagged(&self.admin.read("osd dump")?, own)
         {
             daemons::ask_osd(&self.home, number, "get_latest_osdmap")?;
         }
@@ -93,13 +93,15 @@ impl Agent {
     }
 
     fn refresh_maps(&self) {
-        let (Some(setup), Some(facts)) = (self.setup(), self.watch.report().facts) else {
+        let report = self.watch.report();
+        let (Some(setup), Some(facts)) = (self.setup(), report.facts) else {
             return;
         };
         let Ok(own) = own(&setup) else { return };
         for number in own.data_disks().map(|disk| disk.number) {
             if facts.age < FACTS_AGE_MAX
                 && !facts.up.contains(&number)
+                && !report.inactive.contains(&number)
                 && let Err(problem) = self.refresh_map(own, number)
             {
                 tracing::debug!(%problem, "osd.{number} cannot fetch Ceph's map");
@@ -117,7 +119,7 @@ impl Agent {
     }
 
     fn set(&self, setup: Option<Setup>) {
-        self.watch.follow(setup.as_ref());
+        self.watch.follow(&self.home, setup.as_ref());
         *self.setup.lock() = setup.map(Arc::new);
     }
 

@@ -155,6 +155,11 @@ pub(crate) fn ask_osd(home: &Home, number: u32, command: &str) -> Result<Value> 
     ask().map_err(cannot(format!("send `{command}` to osd.{number}")))
 }
 
+/// Whether an OSD has finished its start, and considers itself up. This can block while the OSD is frozen.
+pub(crate) fn is_active(home: &Home, number: u32) -> bool {
+    ask_osd(home, number, "status").is_ok_and(|status| status["state"] == "active")
+}
+
 /// Stops a daemon and deletes its directory.
 pub(crate) fn delete(home: &Home, name: &str) -> Result<()> {
     let _stopped = stop(home, name)?;
@@ -235,8 +240,8 @@ pub(crate) fn become_daemon(home: &Home, name: &str) -> Result<()> {
     Err(cannot(format!("start ceph-{kind}"))(
         command
             .env("TCMALLOC_MAX_TOTAL_THREAD_CACHE_BYTES", "134217728")
-            // By default, the process ID tells a daemon from its predecessor. If a reboot repeats the ID, the monitors
-            // take an OSD's start for a duplicate, and its placement groups never peer.
+            // By default, the process ID distinguishes a daemon from its predecessor. If a reboot repeats the ID, the monitors
+            // treat an OSD's start as a duplicate, and its placement groups never peer.
             .env("CEPH_USE_RANDOM_NONCE", "1")
             .stdin(held)
             .exec(),

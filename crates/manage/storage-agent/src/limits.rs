@@ -8,6 +8,8 @@ pub(crate) const PROBE_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const PROBE_TIME: Duration = Duration::from_millis(750);
 /// A disk whose label cannot be read for this long counts as silent.
 pub(crate) const DISK_HANG: Duration = Duration::from_secs(20);
+/// An OSD that has not reported itself as active for this long is shown as down.
+pub(crate) const INACTIVE_AFTER: Duration = Duration::from_secs(8);
 /// How long a search for a label waits for the disks.
 pub(crate) const SCAN_TIME: Duration = Duration::from_secs(10);
 /// The interval of the queries while Ceph's map does not change. Each query costs the monitors a write.

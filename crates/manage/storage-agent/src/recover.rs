@@ -45,7 +45,8 @@ impl Work<'_> {
     /// Takes the mildest step that is left, and returns a description if it took one. A repair can outlast its
     /// request, so the next request reports its failure, as `Cancelled`.
     pub(crate) fn give_up(&self, lost: &[u32]) -> Result<Waiting> {
-        if let Some(problem) = self.watch.failed_repair.lock().take() {
+        let failed = self.watch.failed_repair.lock().take();
+        if let Some((_, problem)) = failed.filter(|(number, _)| !lost.contains(number)) {
             return Err(problem);
         }
         let map = self.admin.read("osd dump")?;
@@ -101,7 +102,7 @@ impl Work<'_> {
                 if let Err(cause) = marked {
                     let problem = problem!(Cancelled, "cannot repair osd.{}: {cause}", disk.number);
                     tracing::error!(%problem, "the recovery has failed");
-                    *self.watch.failed_repair.lock() = Some(problem);
+                    *self.watch.failed_repair.lock() = Some((disk.number, problem));
                     return Ok(None);
                 }
                 return Ok(Some(format!(

@@ -17,8 +17,8 @@ use storage_rules::report::{Data, Facts, Probe, Report};
 use storage_rules::request::Setup;
 
 use crate::admin::Admin;
-use crate::home::own;
-use crate::{disks, facts, limits};
+use crate::home::{Home, own};
+use crate::{daemons, disks, facts, limits};
 
 type Shared<T> = Arc<Mutex<T>>;
 
@@ -31,8 +31,8 @@ pub(crate) struct Watch {
     seen: Mutex<Option<Seen>>,
     /// The OSD that a recovery has stopped to repair its data.
     pub(crate) repairing: Mutex<Option<u32>>,
-    /// The failure of a repair, until it has been reported.
-    pub(crate) failed_repair: Mutex<Option<Problem>>,
+    /// The OSD whose repair has failed, and the error, until that has been reported.
+    pub(crate) failed_repair: Mutex<Option<(u32, Problem)>>,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +41,8 @@ struct Probes {
     monitors: BTreeMap<u32, Shared<Probe>>,
     /// The kernel name of each own disk, and when its label was last read.
     devices: BTreeMap<u32, Shared<(Option<String>, Instant)>>,
+    /// When each own OSD was last active.
+    active: BTreeMap<u32, Shared<Instant>>,
 }
 
 #[derive(Debug)]
@@ -122,9 +124,18 @@ fn follow_device(disk: Disk) -> Shared<(Option<String>, Instant)> {
     )
 }
 
+/// An OSD that hangs in its start already sends its banner, so only its admin socket shows whether it works.
+fn follow_activity(home: Home, number: u32) -> Shared<Instant> {
+    repeat(Arc::new(Mutex::new(now())), limits::POLL / 2, move |last| {
+        if daemons::is_active(&home, number) {
+            *last.lock() = now();
+        }
+    })
+}
+
 impl Watch {
     /// Starts and stops probes to match a setup.
-    pub(crate) fn follow(&self, setup: Option<&Setup>) {
+    pub(crate) fn follow(&self, home: &Home, setup: Option<&Setup>) {
         let mut probes = self.probes.lock();
         let mut old = std::mem::take(&mut *probes);
         let Some((setup, own)) = setup.and_then(|setup| Some((setup, own(setup).ok()?))) else {
@@ -155,6 +166,12 @@ impl Watch {
                 old.devices
                     .remove(&disk.number)
                     .unwrap_or_else(|| follow_device(disk.clone())),
+            );
+            probes.active.insert(
+                disk.number,
+                old.active
+                    .remove(&disk.number)
+                    .unwrap_or_else(|| follow_activity(home.clone(), disk.number)),
             );
         }
     }
@@ -268,11 +285,17 @@ impl Watch {
             repairing: *self.repairing.lock(),
             ..Report::default()
         };
+        for (number, last) in &probes.active {
+            if last.lock().elapsed() > limits::INACTIVE_AFTER {
+                report.inactive.insert(*number);
+            }
+        }
         for (number, device) in &probes.devices {
             let (name, read) = device.lock().clone();
             report.devices.extend(name.map(|name| (*number, name)));
             // An OSD whose disk hangs still sends its banner.
             if let Some(time) = read.elapsed().checked_sub(limits::DISK_HANG) {
+                report.inactive.insert(*number);
                 report.disks.insert(
                     *number,
                     Probe {

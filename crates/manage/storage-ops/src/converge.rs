@@ -7,7 +7,7 @@ use cluster::model::Sensitivity;
 use cluster::storage::{Host, Layout, Progress, Stage, Storage, StorageCommand};
 use futures_util::future::join_all;
 use storage_rules::layout::{advance, place_monitors};
-use storage_rules::report::Reports;
+use storage_rules::report::{Reports, facts};
 use storage_rules::request::{Request, Step};
 use tokio::time::sleep;
 
@@ -198,9 +198,11 @@ impl Round<'_> {
     #[boxed::future]
     async fn change_monitors(&mut self) -> Result<()> {
         let hosts = &self.layout.hosts;
+        // A dead monitor leaves first, because the quorum may need a running one until then.
         if let Some(host) = hosts
             .iter()
-            .find(|host| host.monitor == Some(Stage::Leaving))
+            .filter(|host| host.monitor == Some(Stage::Leaving))
+            .min_by_key(|host| facts(&self.reports).is_some_and(|it| it.quorum.contains(&host.id)))
         {
             self.site
                 .administer(self.storage, Step::RemoveMonitor(host.id))

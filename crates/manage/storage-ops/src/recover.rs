@@ -2,18 +2,21 @@
 
 use api::storage::StorageRecovery;
 use api::task::{Task, TaskKind};
-use api::{Code, Result, problem};
+use api::{Code, Problem, Result, problem};
 use changes::By;
 use cluster::State;
 use cluster::model::{Kind, Wish};
 use cluster::storage::{Host, Scheme, Stage, Storage};
-use storage_rules::report::facts;
+use storage_rules::report::{Reports, facts};
 use storage_rules::request::{Keys, Step};
 use tasks::Running;
 use tokio::time::sleep;
 
 use crate::site::{Site, new_key};
 use crate::{StorageOps, goal, limits, requests};
+
+const AFTER_FORCED_QUORUM: &str = "no data was given up, but the cluster's quorum was forced. Run `sanctum cluster forget` on each returned \
+    server now, and add it again with `sanctum site add`; it keeps its disks. Then see \"Recover from lost hosts\" in the manual";
 
 /// Checks the request, and starts the recovery. After an interruption, the administrator repeats it.
 #[boxed::future]
@@ -42,6 +45,7 @@ pub async fn recover(ops: StorageOps, by: By, request: StorageRecovery) -> Resul
     if storage_rules::view::view(&storage, &ops.reports()).state == "unknown" {
         ops.await_statistics(limits::STATISTICS_TIME).await;
     }
+    let storage = site.storage()?;
     let (disks, hosts): (Vec<_>, Vec<_>) = request
         .lost
         .into_iter()
@@ -82,6 +86,19 @@ pub async fn recover(ops: StorageOps, by: By, request: StorageRecovery) -> Resul
     )
 }
 
+fn host_responds(reports: &Reports, host: &Host) -> bool {
+    reports.contains_key(&host.id)
+        || reports
+            .values()
+            .any(|it| it.hears(host, 0) || it.hears_monitor(host))
+}
+
+fn disk_responds(reports: &Reports, number: u32) -> bool {
+    reports
+        .values()
+        .any(|it| it.disks.get(&number).is_some_and(|probe| probe.answers))
+}
+
 /// The IDs of the named hosts, which must be exactly those that do not respond.
 fn lost_hosts(site: &Site, storage: &Storage, names: &[String]) -> Result<Vec<u32>> {
     let (layout, reports) = (&storage.layout, site.ops.reports());
@@ -112,11 +129,7 @@ fn lost_hosts(site: &Site, storage: &Storage, names: &[String]) -> Result<Vec<u3
     }
     let is_named = |host: &&Host| names.iter().any(|name| is_called(host, name));
     for host in layout.members() {
-        let responds = reports.contains_key(&host.id)
-            || reports
-                .values()
-                .any(|it| it.hears(host, 0) || it.hears_monitor(host));
-        match (is_named(&host), responds) {
+        match (is_named(&host), host_responds(&reports, host)) {
             (true, true) => {
                 return Err(problem!(Refused, "{} still responds", host.name)
                     .next("repair it, or switch it off for good"));
@@ -152,12 +165,11 @@ fn lost_disks(site: &Site, storage: &Storage, names: &[String]) -> Result<Vec<u3
             )
             .next("repeat the command without it"));
         }
-        let responds = reports
-            .values()
-            .any(|it| it.disks.get(&number).is_some_and(|probe| probe.answers));
-        (!responds).then_some(number).ok_or_else(|| {
-            problem!(Refused, "{name} still responds").next("check `sanctum storage disk list`")
-        })
+        (!disk_responds(&reports, number))
+            .then_some(number)
+            .ok_or_else(|| {
+                problem!(Refused, "{name} still responds").next("check `sanctum storage disk list`")
+            })
     };
     names.iter().map(find).collect()
 }
@@ -177,26 +189,87 @@ fn check_roles_stopped(state: &State) -> Result<()> {
     }
 }
 
+/// Stops the recovery if a host or disk has returned since the request.
 #[boxed::future]
-async fn run(ops: StorageOps, lost: Vec<u32>, mut disks: Vec<u32>, running: Running) -> Result<()> {
+async fn check_still_lost(
+    site: &Site,
+    hosts: &[u32],
+    disks: &[u32],
+    was_forced: bool,
+) -> Result<()> {
+    // Reports expire while the node restarts, and a missing report would look like silence.
+    let fresh = site.report(site.node.name()).await;
+    let fresh = fresh.map_err(|problem| {
+        problem.next("check `systemctl status sanctum-host`, then repeat the command")
+    })?;
+    let (layout, mut reports) = (site.storage()?.layout, site.ops.reports());
+    reports.extend(layout.member(site.node.name()).map(|own| (own.id, fresh)));
+    let host = layout
+        .members()
+        .find(|host| hosts.contains(&host.id) && host_responds(&reports, host));
+    match host {
+        Some(host) if was_forced => Err(returned(&host.name).next(AFTER_FORCED_QUORUM)),
+        Some(host) => Err(returned(&host.name)),
+        None => check_disks_silent(&reports, disks),
+    }
+}
+
+fn check_disks_silent(reports: &Reports, disks: &[u32]) -> Result<()> {
+    let disk = disks.iter().find(|number| disk_responds(reports, **number));
+    disk.map_or(Ok(()), |number| Err(returned(&format!("osd.{number}"))))
+}
+
+fn returned(name: &str) -> Problem {
+    problem!(
+        Refused,
+        "the recovery has stopped, because {name} responds again"
+    )
+    .next(
+        format!("check `sanctum storage status`; if {name} keeps failing, disconnect it and repeat the command")
+    )
+}
+
+/// Forces the cluster's quorum on this node.
+#[boxed::future]
+async fn force_quorum(
+    ops: &StorageOps,
+    hosts: &[u32],
+    disks: &[u32],
+    running: &Running,
+) -> Result<()> {
+    check_still_lost(&ops.site()?, hosts, disks, false).await?;
+    begin(running, "force the cluster's quorum")?;
+    let (name, mut progress) = (
+        ops.site()?.look(|state| state.settings.name.clone()),
+        cluster_ops::Progress::new(|_| ()),
+    );
+    cluster_ops::lifecycle::force_quorum(ops.san.cluster(), &name, &mut progress)
+        .await
+        .map_err(host_ops::cluster_problem)
+}
+
+fn begin(running: &Running, step: &str) -> Result<()> {
+    let cancelled =
+        || problem!(Cancelled, "the recovery was cancelled").next("check `sanctum storage status`");
+    running.step(step).then_some(()).ok_or_else(cancelled)
+}
+
+#[boxed::future]
+async fn run(ops: StorageOps, lost: Vec<u32>, disks: Vec<u32>, running: Running) -> Result<()> {
     let mut storage = ops.site()?.storage()?;
     let is_alone = storage.layout.members().all(|host| {
         lost.contains(&host.id)
             || host.monitor.is_none()
             || ops.site().is_ok_and(|it| it.node.name() == host.name)
     });
-    if is_alone && ops.site()?.sync().await.is_err() {
-        running.step("force the cluster's quorum");
-        let (name, mut progress) = (
-            ops.site()?.look(|state| state.settings.name.clone()),
-            cluster_ops::Progress::new(|_| ()),
-        );
-        cluster_ops::lifecycle::force_quorum(ops.san.cluster(), &name, &mut progress)
-            .await
-            .map_err(host_ops::cluster_problem)?;
+    let lacks_quorum = is_alone && ops.site()?.sync().await.is_err();
+    if lacks_quorum {
+        force_quorum(&ops, &lost, &disks, &running).await?;
     }
     let site = ops.site()?;
     site.sync().await?;
+    check_still_lost(&site, &lost, &disks, lacks_quorum).await?;
+    begin(&running, "give up the lost hosts and disks")?;
     storage = site.storage()?;
     let mut layout = storage.layout.clone();
     layout
@@ -226,12 +299,7 @@ async fn run(ops: StorageOps, lost: Vec<u32>, mut disks: Vec<u32>, running: Runn
         problem!(Refused, "this server has no monitor")
             .next("run the command on a server that has one")
     })?;
-    disks.extend(
-        layout
-            .disks()
-            .filter(|(host, _)| host.lost)
-            .map(|(_, disk)| disk.number),
-    );
+    // This cannot be undone: a lost host is never contacted or admitted again.
     site.commit(Site::replacement(&storage, layout)).await?;
     if must_force {
         running.step("force Ceph's quorum");
@@ -256,7 +324,7 @@ fn conclusion(gave_up: bool) -> String {
             "Data was lost: a disk can be old, or a mixture of old and new blocks. Restore the VMs from backups"
         }
         false => {
-            "Anything that the lost hosts wrote while this server was down is missing; in that case, restore the VMs from backups"
+            "Anything that only the lost hosts or disks had is missing. If a remaining server was behind, or an earlier attempt gave up data, restore the VMs from backups"
         }
     };
     format!(
@@ -264,9 +332,12 @@ fn conclusion(gave_up: bool) -> String {
     )
 }
 
-/// Returns whether the data of the `lost` disks had to be given up.
+/// Returns whether data had to be given up: that of the `named` disks, and of the lost hosts.
 #[boxed::future]
-async fn resume(site: &Site, lost: &[u32], running: &Running) -> Result<bool> {
+async fn resume(site: &Site, named: &[u32], running: &Running) -> Result<bool> {
+    let layout = site.storage()?.layout;
+    let of_hosts = layout.disks().filter(|(host, _)| host.lost);
+    let lost = Vec::from_iter(of_hosts.map(|(_, disk)| &disk.number).chain(named).copied());
     let (mut advanced, mut gave_up, mut reason) =
         (tasks::now(), false, "Ceph has no statistics".to_owned());
     let mut steps = std::collections::BTreeSet::new();
@@ -278,6 +349,10 @@ async fn resume(site: &Site, lost: &[u32], running: &Running) -> Result<bool> {
             advanced = tasks::now();
             continue;
         }
+        check_disks_silent(&reports, named).map_err(|problem| match gave_up {
+            true => problem.next("data may already be lost: disconnect the disk, repeat the command, and restore the VMs from backups"),
+            false => problem,
+        })?;
         let facts = facts(&reports).filter(|it| !lost.iter().any(|number| it.up.contains(number)));
         let Some((facts, data)) = facts.and_then(|it| Some((it, it.data.as_ref()?))) else {
             continue;
@@ -308,17 +383,14 @@ async fn resume(site: &Site, lost: &[u32], running: &Running) -> Result<bool> {
             site.look(check_roles_stopped)?;
             (gave_up, reason) = (true, "some data has no usable copy".to_owned());
             for host in Vec::from_iter(storage.layout.servers()) {
-                match site
-                    .apply(&storage, host, Step::GiveUp(lost.to_vec()))
-                    .await
-                {
+                match site.apply(&storage, host, Step::GiveUp(lost.clone())).await {
                     Ok(step) => {
                         if steps.insert(step) {
                             advanced = tasks::now();
                         }
                     }
                     Err(problem) if problem.code == Code::Cancelled => {
-                        return Err(problem!(Refused, "{}: {}", host.name, problem.what)
+                        return Err(problem!(Refused, "{}", problem.what)
                             .next("check the disk, then repeat the command"));
                     }
                     Err(problem) => reason = problem.what,

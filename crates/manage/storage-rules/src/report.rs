@@ -30,6 +30,9 @@ pub struct Report {
     pub monitors: BTreeMap<u32, Probe>,
     /// The kernel names of its own disks. A missing disk has none.
     pub devices: BTreeMap<u32, String>,
+    /// Its own OSDs that serve no I/O: they are stopped, frozen or still starting, or their disks hang. Ceph may still list them as up.
+    #[serde(default)]
+    pub inactive: BTreeSet<u32>,
     /// The OSD that a recovery has stopped for Ceph's offline tool. That can take minutes on a large disk.
     pub repairing: Option<u32>,
     /// Its gateway works. The node that collects the report adds this.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::arbiter::{Arbiter, Decision};
 use crate::layout::*;
 use crate::report::{Data, Facts, Probe, Report, Reports};
-use crate::view::view;
+use crate::view::{is_dispensable, view};
 
 const TIB: u64 = 1 << 40;
 
@@ -168,6 +168,17 @@ fn old_statistics_do_not_count_a_silent_or_drained_server() {
         report.disks.retain(|number, _| *number < 2);
     }
     assert_eq!(judged(&storage, &reports), "degraded [] missing");
+}
+
+#[test]
+fn an_inactive_osd_is_down_although_ceph_lists_it_as_up() {
+    let (storage, mut reports) = healthy();
+    reports.get_mut(&0).unwrap().inactive.insert(1);
+    assert_eq!(judged(&storage, &reports), "degraded [aw] missing disk");
+    let b = &storage.layout.hosts[1];
+    assert_eq!(is_dispensable(&storage, &reports, b), Some(true));
+    reports.get_mut(&0).unwrap().inactive.insert(0);
+    assert_eq!(is_dispensable(&storage, &reports, b), Some(false));
 }
 
 #[test]

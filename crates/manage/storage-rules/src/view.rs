@@ -8,7 +8,7 @@ use cluster::storage::{Disk, Host, Stage, Storage};
 use crate::arbiter::exclusions;
 use crate::layout::usable;
 use crate::limits;
-use crate::report::{Reports, facts};
+use crate::report::{Data, Reports, facts};
 
 /// The hosts whose copies do not count. Probes notice a failure before Ceph does.
 fn offline(storage: &Storage, reports: &Reports) -> BTreeSet<u32> {
@@ -20,6 +20,34 @@ fn offline(storage: &Storage, reports: &Reports) -> BTreeSet<u32> {
         .map(|host| host.id)
         .chain(exclusions(storage))
         .collect()
+}
+
+/// Whether Ceph lists an OSD as up although it serves no I/O.
+#[must_use]
+pub fn is_stuck(reports: &Reports, disk: &Disk) -> bool {
+    facts(reports).is_some_and(|it| it.up.contains(&disk.number))
+        && reports
+            .values()
+            .any(|it| it.inactive.contains(&disk.number))
+}
+
+/// The placement of the data. The statistics count the copies on stuck OSDs, so each of those costs its server one copy.
+fn working_data(storage: &Storage, reports: &Reports) -> Option<Data> {
+    let mut data = facts(reports)?.data.clone()?;
+    for (host, _) in storage
+        .layout
+        .disks()
+        .filter(|(_, disk)| is_stuck(reports, disk))
+    {
+        let reduce = |mut hosts: Vec<u32>| {
+            if let Some(index) = hosts.iter().position(|id| *id == host.id) {
+                hosts.remove(index);
+            }
+            hosts
+        };
+        data.holders = data.holders.into_iter().map(reduce).collect();
+    }
+    Some(data)
 }
 
 /// The IDs of `host` and of the drained servers that may stop at any moment.
@@ -53,8 +81,7 @@ pub fn stranded<'a>(reports: &'a Reports, gateways: &[&Host]) -> Vec<(&'a String
 /// Why a host must keep running. `None` if it may reboot.
 #[must_use]
 pub fn needed_because(storage: &Storage, reports: &Reports, host: &Host) -> Option<String> {
-    let Some((facts, data)) = facts(reports).and_then(|facts| Some((facts, facts.data.as_ref()?)))
-    else {
+    let Some((facts, data)) = facts(reports).zip(working_data(storage, reports)) else {
         return Some("the state of the copies is unknown".to_owned());
     };
     let (stopping, offline) = (stopping(storage, host), offline(storage, reports));
@@ -108,13 +135,7 @@ pub fn needed_because(storage: &Storage, reports: &Reports, host: &Host) -> Opti
 #[must_use]
 pub fn is_dispensable(storage: &Storage, reports: &Reports, host: &Host) -> Option<bool> {
     let offline = offline(storage, reports);
-    Some(
-        facts(reports)?
-            .data
-            .as_ref()?
-            .copies(&|id| id != host.id && !offline.contains(&id))
-            > 0,
-    )
+    Some(working_data(storage, reports)?.copies(&|id| id != host.id && !offline.contains(&id)) > 0)
 }
 
 fn disk_view(reports: &Reports, host: &Host, disk: &Disk) -> StorageDisk {
@@ -130,8 +151,8 @@ fn disk_view(reports: &Reports, host: &Host, disk: &Disk) -> StorageDisk {
         (Stage::New, ..) => "adding",
         (Stage::Leaving | Stage::Removed, ..) => "removing",
         (_, _, Some(None)) => "missing",
-        (_, Some(true), _) => "up",
-        (_, Some(false), _) => "down",
+        (_, Some(true), _) if !is_stuck(reports, disk) => "up",
+        (_, Some(_), _) => "down",
         (_, None, _) => "unknown",
     };
     StorageDisk {
@@ -184,8 +205,8 @@ fn host_view(storage: &Storage, reports: &Reports, host: &Host) -> StorageHost {
     }
 }
 
-/// Why I/O waits, if it does.
-fn outage(storage: &Storage, reports: &Reports, copies: Option<usize>) -> Option<String> {
+/// Why I/O waits, if it does. An outage permits `storage recover`, so it does not rest on the estimate of [`working_data`].
+fn outage(storage: &Storage, reports: &Reports) -> Option<String> {
     let (layout, offline) = (&storage.layout, offline(storage, reports));
     let names = |select: &dyn Fn(&&Host) -> bool| {
         Vec::from_iter(
@@ -211,7 +232,9 @@ fn outage(storage: &Storage, reports: &Reports, copies: Option<usize>) -> Option
     let awaited =
         names(&|host| offline.contains(&host.id) && storage.of(&host.name).behind.is_none());
     match (&facts.data, &awaited[..]) {
-        (Some(data), _) if !data.unavailable && copies != Some(0) => None,
+        (Some(data), _) if !data.unavailable && data.copies(&|id| !offline.contains(&id)) > 0 => {
+            None
+        }
         (None, _) => None,
         (_, []) => Some("I/O waits: too few copies of some data are online".to_owned()),
         _ => Some(format!(
@@ -251,7 +274,8 @@ pub fn view(storage: &Storage, reports: &Reports) -> StorageView {
         facts(reports).and_then(|it| it.data.as_ref()),
         layout.scheme.copies(),
     );
-    let copies = data.map(|it| it.redundancy(layout.scheme.share(), &offline).min(wanted));
+    let copies = working_data(storage, reports)
+        .map(|it| it.redundancy(layout.scheme.share(), &offline).min(wanted));
     let hosts = Vec::from_iter(
         layout
             .hosts
@@ -260,7 +284,7 @@ pub fn view(storage: &Storage, reports: &Reports) -> StorageView {
     );
     let disks = || hosts.iter().flat_map(|host| &host.disks);
     let error = facts(reports).and_then(|it| it.problems.iter().find(|(_, is_error, _)| *is_error));
-    let (state, summary) = match (layout.stage, outage(storage, reports, copies), copies) {
+    let (state, summary) = match (layout.stage, outage(storage, reports), copies) {
         (Stage::New, ..) => ("creating", "the storage is being created".to_owned()),
         (Stage::Leaving | Stage::Removed, ..) => {
             ("destroying", "the storage is being destroyed".to_owned())

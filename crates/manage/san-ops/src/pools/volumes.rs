@@ -240,7 +240,7 @@ pub(crate) async fn delete(ops: &SanOps, by: &By, pool: &Pool, id: &str, epoch: 
         // Other images can be large, or still be in the middle of their own deletion.
         let (ops, pool) = (ops.clone(), pool.clone());
         boxed::spawn(async move {
-            // One at a time, so that requests find free Ceph calls.
+            // Run one purge at a time, so that purges do not exhaust the limit on concurrent Ceph calls.
             static PURGING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
             let _purging = PURGING.lock().await;
             if let Err(problem) = purge_trash(&ops, &pool, "").await {

@@ -117,6 +117,13 @@ impl Round<'_> {
                 self.waiting = Some(format!("replace the keys once {name} is resumed"));
                 return Ok(());
             }
+            if let Some((_, disk)) = layout
+                .disks()
+                .find(|(_, disk)| storage_rules::view::is_stuck(&self.reports, disk))
+            {
+                self.waiting = Some(format!("replace the keys once osd.{} works", disk.number));
+                return Ok(());
+            }
             if !host.disks.is_empty()
                 && let Some(waiting) = site.apply(self.storage, host, Step::ReplaceKeys).await?
             {
