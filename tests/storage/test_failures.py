@@ -200,9 +200,11 @@ def test_long_b_never_returns(office, holders, catch_up):
         a.sh("mount --bind /bin/false /usr/bin/ceph-objectstore-tool")
         a.refuses(f"storage recover --lost {b} --confirm {POOL}", "cannot repair osd.")
         a.sh("umount /usr/bin/ceph-objectstore-tool")
-    assert "Data was lost" in a.run(f"storage recover --lost {b} --confirm {POOL}")
+    # The second run finds that the first has given up the data.
+    for _ in range(2):
+        assert "Data was lost" in a.run(f"storage recover --lost {b} --confirm {POOL}")
     a.run("cluster role confirm-fenced data --yes")
-    a.run(f"site remove {b} --force --yes")
+    assert "gateway leave --force" in a.run(f"site remove {b} --force --yes --json")
     wait.until("the gateway serves", lambda: all(lun.get("owner") == a.name for lun in a.ask("gateway status")["luns"]), SECONDS, 1)
     writer(office, "new", a, a)
     if catch_up == "none":
@@ -211,12 +213,17 @@ def test_long_b_never_returns(office, holders, catch_up):
 
 
 @contextlib.contextmanager
-def blocked(path):
-    """Makes a process that opens the file wait, for up to 45 s. The result tells whether one does."""
-    with path.open("rb") as file:
+def paused_recovery(host, lost, error):
+    """Holds a recovery while it forces the cluster's quorum. After the block, it must fail with this error."""
+    # The node reads its keyring when it restarts. A file lease makes it wait, for up to 45 s.
+    (keyring,) = host.machine.data.glob("node/**/keyring")
+    with ThreadPoolExecutor() as pool, keyring.open("rb") as file:
         fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
         fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-        yield lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) != fcntl.F_WRLCK
+        refused = pool.submit(host.refuses, f"storage recover --lost {lost} --confirm {POOL}", error)
+        wait.until("the node waits", lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) != fcntl.F_WRLCK or refused.done(), SECONDS, 0.1)
+        yield
+    refused.result()
 
 
 @pytest.mark.parametrize("witness_returns", [True, False])
@@ -230,17 +237,13 @@ def test_long_b_returns_while_a_recovery_forces_the_quorum(office, witness_retur
     witness.power_off()
     wait.until("Ceph has no quorum", lambda: "no quorum" in office.status()["summary"], SECONDS, 1)
 
-    # The node reads its keyring when it restarts with the forced quorum.
-    (keyring,) = a.machine.data.glob("node/**/keyring")
-    with ThreadPoolExecutor() as pool, blocked(keyring) as is_waiting:
-        refused = pool.submit(a.refuses, f"storage recover --lost {b},{witness} --confirm {POOL}", f"{b} responds again")
-        wait.until("the quorum is being forced", lambda: is_waiting() or refused.done(), SECONDS, 0.1)
+    with paused_recovery(a, f"{b},{witness}", f"{b} responds again"):
         b.boot()
         if witness_returns:
             witness.boot()
         a.ceph("quorum_status")
-    refused.result()
     assert not any(osd["lost_at"] for osd in a.ceph("osd dump")["osds"])
+    wait.until("health reports B's cluster", lambda: "split-brain" in office.checks(), SECONDS, 1)
 
     # The manual's steps keep all of B's writes, and its disks.
     b.run("cluster forget --yes")
@@ -257,6 +260,7 @@ def test_long_b_returns_while_a_recovery_forces_the_quorum(office, witness_retur
     office.settle()
     data.verify()
     assert a.ceph("osd ls") == [0, 1, 2, 3]
+    wait.until("the split brain has ended", lambda: "split-brain" not in office.checks(), SECONDS, 1)
 
 
 @each_host
@@ -279,6 +283,15 @@ def test_long_a_server_and_then_a_disk_or_the_witness_fail(office, holders):
     assert "no quorum" in office.await_state("unavailable")["summary"]
     data.stalls(5)
     b.refuses(f"storage recover --lost {a} --confirm {POOL}", "also name it")
+    b.refuses(f"storage recover --lost {b} --confirm {POOL}", "is this server")
+    b.refuses(f"storage recover --lost nod1 --confirm {POOL}", 'no host "nod1"')
+    wait.until("health names the remedy", lambda: "storage recover" in str(b.ask("health")), SECONDS, 1)
+    if holders == "bbb":
+        with paused_recovery(b, f"{a},{office.witness}", "quorum was forced"):
+            (task,) = (it["id"] for it in b.ask("task list") if it["state"] == "running")
+            # `task cancel` would wait for the task's end.
+            b.sh(f"curl --fail --unix-socket /run/sanctum/node/api.sock -X ")
+        assert office.status()[a.name]["state"] != "lost"
     assert "Data was lost" not in b.run(f"storage recover --lost {a},{office.witness} --confirm {POOL}")
     data.verify()
 

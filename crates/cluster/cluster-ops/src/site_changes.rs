@@ -492,9 +492,12 @@ pub async fn remove(
     }
     let has_gateway = look(&node, |state| {
         let mut hosts = state.storage.as_ref()?.layout.hosts.iter().rev();
+        // After a recovery, the layout has neither a lost server's gateway nor a lost witness.
+        let is_witness = managed.iter().any(|it| it.role == ServiceRole::Witness);
         hosts
             .find(|it| it.name.eq_ignore_ascii_case(name))
-            .map(|it| it.gateway)
+            .map(|it| it.gateway || it.lost && !it.disks.is_empty())
+            .or_else(|| (force && is_witness).then_some(false))
     });
     for one in &nodes {
         nodes::evict(host, &one.name, force, progress).await?;

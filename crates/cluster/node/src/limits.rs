@@ -182,3 +182,6 @@ pub const SITE_EVICTED_MAX: usize = 256;
 
 /// How long a node keeps voting after its drain at a shutdown.
 pub const SHUTDOWN_LINGER: Duration = Duration::from_secs(1);
+
+/// How long a split brain is reported after the last message from its other side.
+pub const SPLIT_BRAIN_AGE_MAX: Duration = Duration::from_secs(20);

@@ -1,6 +1,6 @@
 //! A voter with its ways to the others: what nodes and witnesses have in common.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -65,8 +65,8 @@ struct Inner {
     once: Once,
     transport: Arc<Pausable>,
     ears: Mutex<Ears<Fingerprint>>,
-    /// Hosts that go on with the cluster as it was before a quorum was forced; people were told.
-    apart: Mutex<BTreeSet<Fingerprint>>,
+    /// The hosts on the other side of a forced quorum, with the time of their last message.
+    apart: Mutex<BTreeMap<Fingerprint, Instant>>,
     /// Events that wait for a quorum to note them.
     notes: Mutex<VecDeque<Note>>,
 }
@@ -242,7 +242,7 @@ impl Member {
 
     /// A quorum was forced, and this host does not know of it.
     fn tell_apart(&self, host: Fingerprint) {
-        if !self.inner.apart.lock().insert(host) {
+        if self.inner.apart.lock().insert(host, crate::now()).is_some() {
             return;
         }
         let host = host.to_string();
@@ -252,6 +252,24 @@ impl Member {
             node.map(|node| node.name.clone())
         });
         self.tell(Note::new(Code::TwoSides, &name.unwrap_or(host), ""));
+    }
+
+    /// The nodes that have recently sent consensus messages from the other side of a forced quorum.
+    #[must_use]
+    pub fn split_nodes(&self) -> Vec<String> {
+        let mut hosts = self.inner.apart.lock().clone();
+        hosts.retain(|_, at| at.elapsed() < limits::SPLIT_BRAIN_AGE_MAX);
+        self.inner.voter.look(|state| {
+            let nodes = state.nodes.values();
+            nodes
+                .filter(|node| {
+                    node.host
+                        .parse()
+                        .is_ok_and(|host| hosts.contains_key(&host))
+                })
+                .map(|node| node.name.clone())
+                .collect()
+        })
     }
 
     /// Has an event noted as soon as a quorum can, in the order of these calls. One that waits already is not

@@ -26,6 +26,7 @@ pub async fn follow_health(app: App) {
                 [
                     vm_ops::checks(&app.vms),
                     former_nodes(&app),
+                    split_brain(&app),
                     storage_ops::checks(&app.storage),
                     Vec::from_iter(host_ops::site::backup::check(&app)),
                 ]
@@ -35,6 +36,17 @@ pub async fn follow_health(app: App) {
         view: Box::new(move |member| cluster_view::for_health(&app, member)),
     };
     health::follow(monitor, sources).await;
+}
+
+fn split_brain(app: &App) -> Vec<HealthCheck> {
+    let check = |node: &String| {
+        let message = format!("split brain: node {node} runs a separate copy of the cluster");
+        HealthCheck::new(HealthStatus::Critical, "split-brain", node, message)
+            .cause("quorum was forced, and hosts that were taken to be lost are running")
+            .remedy("run `sanctum cluster forget` on each node where quorum was not forced, then add it again")
+    };
+    let nodes = app.cluster().node().map(|node| node.member().split_nodes());
+    nodes.iter().flatten().map(check).collect()
 }
 
 fn former_nodes(app: &App) -> Vec<HealthCheck> {

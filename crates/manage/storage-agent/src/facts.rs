@@ -64,6 +64,13 @@ pub(crate) fn read(
             .map(|host| host.id)
             .collect(),
         up: up().collect(),
+        given_up: layout
+            .disks()
+            .map(|(_, disk)| disk.number)
+            .filter(|id| {
+                osd(&map, *id).is_some_and(|it| number(&it["lost_at"]) > number(&it["up_from"]))
+            })
+            .collect(),
         used: up().filter_map(used).collect(),
         problems: checks
             .map(|(name, check)| {

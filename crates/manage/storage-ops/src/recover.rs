@@ -15,8 +15,8 @@ use tokio::time::sleep;
 use crate::site::{Site, new_key};
 use crate::{StorageOps, goal, limits, requests};
 
-const AFTER_FORCED_QUORUM: &str = "no data was given up, but the cluster's quorum was forced. Run `sanctum cluster forget` on each returned \
-    server now, and add it again with `sanctum site add`; it keeps its disks. Then see \"Recover from lost hosts\" in the manual";
+const AFTER_FORCED_QUORUM: &str = "no data was given up, but the cluster's quorum was forced. As soon as another server runs, use \
+    `sanctum cluster forget` on it, and add it again with `sanctum site add`; it keeps its disks. See \"Recover from lost hosts\" in the manual";
 
 /// Checks the request, and starts the recovery. After an interruption, the administrator repeats it.
 #[boxed::future]
@@ -49,11 +49,9 @@ pub async fn recover(ops: StorageOps, by: By, request: StorageRecovery) -> Resul
     let (disks, hosts): (Vec<_>, Vec<_>) = request
         .lost
         .into_iter()
-        .partition(|name| name.starts_with("osd."));
-    let (lost, disks) = (
-        lost_hosts(&site, &storage, &hosts)?,
-        lost_disks(&site, &storage, &disks)?,
-    );
+        .partition(|name| user_text::trim(name).to_lowercase().starts_with("osd."));
+    let disks = lost_disks(&site, &storage, &disks)?;
+    let lost = lost_hosts(&site, &storage, &hosts)?;
     if lost.is_empty() && disks.is_empty() {
         return Err(problem!(
             InvalidRequest,
@@ -70,7 +68,7 @@ pub async fn recover(ops: StorageOps, by: By, request: StorageRecovery) -> Resul
             "the storage is not known to need a recovery: {}",
             view.summary
         )
-        .next("remove a dead host with `sanctum site remove HOST --force`"));
+        .next("use `sanctum storage disk replace` for a failed disk, and `sanctum site remove HOST --force` for a dead host"));
     }
     if view.copies == Some(0) {
         site.look(check_roles_stopped)?;
@@ -120,19 +118,20 @@ fn lost_hosts(site: &Site, storage: &Storage, names: &[String]) -> Result<Vec<u3
         layout.hosts.iter().any(|host| is_called(host, name))
             || cluster_ops::site::services_of(&site.node, name).is_ok()
     };
-    if !names.iter().all(is_known) {
-        return Err(problem!(
-            InvalidRequest,
-            "name the lost hosts as `sanctum storage status` lists them"
-        )
-        .next("give `--lost HOST` for each"));
+    if let Some(name) = names.iter().find(|name| !is_known(name)) {
+        return Err(problem!(InvalidRequest, "the storage has no host {name:?}")
+            .next("name the lost hosts as `sanctum storage status` lists them"));
     }
     let is_named = |host: &&Host| names.iter().any(|name| is_called(host, name));
+    if let Some(own) = layout.member(site.node.name()).filter(is_named) {
+        return Err(problem!(InvalidRequest, "{} is this server", own.name)
+            .next("name only the lost hosts"));
+    }
     for host in layout.members() {
         match (is_named(&host), host_responds(&reports, host)) {
             (true, true) => {
                 return Err(problem!(Refused, "{} still responds", host.name)
-                    .next("repair it, or switch it off for good"));
+                    .next("keep it running, and check `sanctum storage status`; switch it off only if it cannot be repaired"));
             }
             (false, false) => {
                 return Err(problem!(
@@ -238,7 +237,7 @@ async fn force_quorum(
     running: &Running,
 ) -> Result<()> {
     check_still_lost(&ops.site()?, hosts, disks, false).await?;
-    begin(running, "force the cluster's quorum")?;
+    begin(running, "force the cluster's quorum", false)?;
     let (name, mut progress) = (
         ops.site()?.look(|state| state.settings.name.clone()),
         cluster_ops::Progress::new(|_| ()),
@@ -248,10 +247,18 @@ async fn force_quorum(
         .map_err(host_ops::cluster_problem)
 }
 
-fn begin(running: &Running, step: &str) -> Result<()> {
-    let cancelled =
-        || problem!(Cancelled, "the recovery was cancelled").next("check `sanctum storage status`");
-    running.step(step).then_some(()).ok_or_else(cancelled)
+/// Records a step that cannot be undone, unless the task is canceled.
+fn begin(running: &Running, step: &str, was_forced: bool) -> Result<()> {
+    if running.is_cancelled() {
+        let next = if was_forced {
+            AFTER_FORCED_QUORUM
+        } else {
+            "check `sanctum storage status`"
+        };
+        return Err(problem!(Cancelled, "the recovery was canceled").next(next));
+    }
+    running.step(step);
+    Ok(())
 }
 
 #[boxed::future]
@@ -262,6 +269,7 @@ async fn run(ops: StorageOps, lost: Vec<u32>, disks: Vec<u32>, running: Running)
             || host.monitor.is_none()
             || ops.site().is_ok_and(|it| it.node.name() == host.name)
     });
+    running.step("check the cluster's quorum");
     let lacks_quorum = is_alone && ops.site()?.sync().await.is_err();
     if lacks_quorum {
         force_quorum(&ops, &lost, &disks, &running).await?;
@@ -269,7 +277,7 @@ async fn run(ops: StorageOps, lost: Vec<u32>, disks: Vec<u32>, running: Running)
     let site = ops.site()?;
     site.sync().await?;
     check_still_lost(&site, &lost, &disks, lacks_quorum).await?;
-    begin(&running, "give up the lost hosts and disks")?;
+    begin(&running, "give up the lost hosts and disks", lacks_quorum)?;
     storage = site.storage()?;
     let mut layout = storage.layout.clone();
     layout
@@ -324,11 +332,12 @@ fn conclusion(gave_up: bool) -> String {
             "Data was lost: a disk can be old, or a mixture of old and new blocks. Restore the VMs from backups"
         }
         false => {
-            "Anything that only the lost hosts or disks had is missing. If a remaining server was behind, or an earlier attempt gave up data, restore the VMs from backups"
+            "Ceph found no data missing. Restore the VMs from backups only if the lost hosts kept running while this server was down or cut off"
         }
     };
     format!(
-        "the storage serves I/O again. {state}. Then replace the lost disks. Run `sanctum site remove HOST --force` for each lost host, and erase it before you connect it again"
+        "the storage serves I/O again. {state}. Then replace the lost disks and hosts: `sanctum cluster witness remove` for a witness, \
+         `sanctum site remove HOST --force`, `sanctum site add`, and `sanctum storage disk add`. Erase a lost host before you connect it again"
     )
 }
 
@@ -357,6 +366,8 @@ async fn resume(site: &Site, named: &[u32], running: &Running) -> Result<bool> {
         let Some((facts, data)) = facts.and_then(|it| Some((it, it.data.as_ref()?))) else {
             continue;
         };
+        // An interrupted recovery may have given up the data.
+        gave_up |= lost.iter().any(|number| facts.given_up.contains(number));
         if !data.unavailable {
             return Ok(gave_up);
         }

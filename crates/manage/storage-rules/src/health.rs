@@ -103,7 +103,7 @@ fn single_paths(layout: &Layout, reports: &Reports) -> Vec<HealthCheck> {
                 ),
             )
             .cause("they started before the other servers were added")
-            .remedy("migrate or restart them")
+            .remedy("move them with `sanctum vm migrate` or `sanctum cluster role move`, or restart them")
         })
     };
     gateways().filter_map(check).collect()

@@ -63,6 +63,9 @@ pub struct Facts {
     pub quorum: BTreeSet<u32>,
     /// The OSDs that are up.
     pub up: BTreeSet<u32>,
+    /// The OSDs whose data a recovery has given up.
+    #[serde(default)]
+    pub given_up: BTreeSet<u32>,
     /// The used bytes of each OSD.
     pub used: BTreeMap<u32, u64>,
     /// Ceph's failing health checks: the name, whether it is an error, and the message.

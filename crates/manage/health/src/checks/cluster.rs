@@ -43,6 +43,13 @@ impl Cluster<'_> {
             .for_each(|check| check.scope = CheckScope::Cluster);
         checks.extend(cluster_checks(&self.view));
         self.name_lost_roles(&mut checks);
+        // Without quorum, the checks of the replicated storage are unknown.
+        if self.state.storage.is_some()
+            && let Some(check) = checks.iter_mut().find(|check| check.name == "quorum-lost")
+        {
+            check.remedy = "start the missing hosts or restore the network, and check `sanctum storage status`; \
+                only after a permanent loss, run `sanctum storage recover`".to_owned();
+        }
         self.explain(&mut findings.unknown);
         findings.unknown.extend(self.unmounted());
         findings.checks.append(&mut checks);

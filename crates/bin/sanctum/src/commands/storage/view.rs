@@ -29,6 +29,8 @@ fn host_row(host: &StorageHost) -> Vec<String> {
         behind.unwrap_or_default(),
         if host.disks.is_empty() {
             String::new()
+        } else if host.disks.iter().any(|disk| disk.state == "unknown") {
+            "unknown".to_owned()
         } else {
             format!("{up} of {} up", host.disks.len())
         },
