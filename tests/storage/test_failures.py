@@ -290,7 +290,7 @@ def test_long_a_server_and_then_a_disk_or_the_witness_fail(office, holders):
         with paused_recovery(b, f"{a},{office.witness}", "quorum was forced"):
             (task,) = (it["id"] for it in b.ask("task list") if it["state"] == "running")
             # `task cancel` would wait for the task's end.
-            b.sh(f"curl --fail --unix-socket /run/sanctum/node/api.sock -X ")
+            b.sh(f"curl --fail --unix-socket /run/sanctum/node/api.sock -X DELETE http://localhost/api/v1/tasks/{task}")
         assert office.status()[a.name]["state"] != "lost"
     assert "Data was lost" not in b.run(f"storage recover --lost {a},{office.witness} --confirm {POOL}")
     data.verify()

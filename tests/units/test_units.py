@@ -50,8 +50,9 @@ def _setup(guest: Guest, *words: str) -> None:
     """Types what an administrator types, and what that says is next."""
     said = guest.run(shlex.join(["sanctum", "setup", "--non-interactive", *words]), _PATIENCE).good()
     steps = said.partition("Next steps:\n")[2]
-    # Commands are indented by five spaces. The steps in between, for the web console, need a person.
-    first, *_, last = (re.findall(r"^ {5}(\S.*)", step, re.MULTILINE) for step in re.split(r"\n(?=\d\. )", steps))
+    # Commands are indented by five spaces. The steps for the web console need a person.
+    unattended = (step for step in re.split(r"\n(?=\d\. )", steps) if not re.search("first administrator|web console", step))
+    first, last = (re.findall(r"^ {5}(\S.*)", step, re.MULTILINE) for step in unattended)
     guest.run(" && ".join(first + last), _PATIENCE).good()
 
 
