@@ -291,24 +291,30 @@ impl Round<'_> {
             } else {
                 0
             };
-            let is_linked = |other: &&Host| {
+            let is_linked = |other: &Host, millis| {
                 let views = [
-                    self.report(other).map(|it| it.hears(host, hold)),
-                    self.report(host).map(|it| it.hears(other, hold)),
+                    self.report(other).map(|it| it.hears(host, millis)),
+                    self.report(host).map(|it| it.hears(other, millis)),
                 ];
                 views.into_iter().flatten().min() == Some(true)
             };
             let partners = self.partners(host);
-            // `exclude` has left these conflicts, because too few servers would remain.
-            let could_replace =
-                || !self.conflicts(self.timeout).is_empty() && partners.iter().any(is_linked);
+            // `exclude` has left these conflicts, because too few servers would remain. I/O waits meanwhile, so the
+            // hold time does not apply.
+            let could_replace = || {
+                !self.conflicts(self.timeout).is_empty()
+                    && self.now - known.changed >= self.timeout
+                    && partners
+                        .iter()
+                        .any(|other| !self.is_behind(other) && is_linked(other, self.timeout))
+            };
             let rescues = self.has(Rule::Rescue)
                 && (self.is_needed(host) || self.is_only_current(host) || could_replace());
             known.excluded
                 && self.works(host)
                 && (rescues
                     || self.now - known.changed >= hold
-                        && partners.iter().map(is_linked).min() == Some(true))
+                        && partners.iter().map(|other| is_linked(other, hold)).min() == Some(true))
         };
         self.storage
             .layout

@@ -9,7 +9,7 @@ mod world;
 use std::collections::{BTreeSet, VecDeque};
 
 use cluster::State;
-use cluster::storage::{Disk, Layout, Scheme, Stage, Storage, StorageCommand};
+use cluster::storage::{Disk, Flag, Layout, Scheme, Stage, Storage, StorageCommand};
 pub use storage_rules::arbiter::Rule;
 use storage_rules::arbiter::{Arbiter, Decision, exclusions};
 use storage_rules::limits::STAND_ASIDE;
@@ -47,6 +47,8 @@ struct Run {
     /// When a fault last began or ended, a leader was elected, or a late command arrived.
     disturbed: u64,
     last_late: u64,
+    /// When a server was last recorded as behind or current.
+    last_behind: u64,
     exclusions: u64,
 }
 
@@ -110,6 +112,7 @@ impl Run {
             late: Vec::new(),
             disturbed: 0,
             last_late: 0,
+            last_behind: 0,
             exclusions: 0,
         }
     }
@@ -267,6 +270,9 @@ impl Run {
             Some(Decision::Set(name, flags)) => {
                 self.check_decision(name.parse().unwrap_or_default(), &flags)?;
                 for (flag, value) in flags {
+                    if flag == Flag::Behind {
+                        self.last_behind = self.now;
+                    }
                     self.state
                         .apply(
                             self.now,

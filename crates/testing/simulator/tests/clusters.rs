@@ -158,6 +158,14 @@ fn exclusions_keep_the_storage_available() {
     assert!(exclusions > 2 * seeds);
 }
 
+/// With three servers, a second one fails while the first is held back after repeated failures.
+#[test]
+fn a_server_that_is_held_back_replaces_one_that_fails() {
+    for seed in [137, 203, 445, 729] {
+        assert_eq!(storage::run(seed, None).err(), None, "seed {seed}");
+    }
+}
+
 #[test]
 fn exclusions_need_each_of_their_rules() {
     let rules = [

@@ -126,8 +126,11 @@ impl Run {
                 && self.may_lead(*server)
                 && (current.len() == 1 || world.calls(*leader, *server))
         };
+        // The arbiter makes one decision in each tick, so a handover follows its cause after a few ticks.
         require(
-            current.contains(leader) || !current.iter().any(is_better),
+            current.contains(leader)
+                || self.now < self.last_behind + 1000
+                || !current.iter().any(is_better),
             "LEADER: a server that is behind keeps leading",
         )
     }
