@@ -39,6 +39,8 @@ done
 ln -s /lib/systemd/system/sanctum-files.socket .
 mkdir sanctum-files@.service.d
 ln -s /dev/null sanctum-files@.service.d/log.conf
+# A test machine can have a /dev/kvm on which no guest boots.
+printf '[Service]\nEnvironment=LIBGUESTFS_BACKEND_SETTINGS=force_tcg\n' > sanctum-files@.service.d/emulate.conf
 # The kernel identifies a loop device by its file's path, and all hosts share the kernel.
 mkdir -p sanctum-node.service.d /run/sanctum/node
 ln -s "$3/roles" /run/sanctum/node/roles

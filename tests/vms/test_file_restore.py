@@ -22,6 +22,8 @@ pytestmark = pytest.mark.timeout(1200)
 @pytest.fixture
 def place(context, monkeypatch):
     monkeypatch.setenv("LIBGUESTFS_PATH", str(appliance.directory()))
+    # A test machine can have a /dev/kvm on which no guest boots.
+    monkeypatch.setenv("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg")
     with pooled(context, nodes=1, secure_boot=False) as place:
         grant_repository(place.san, context.directory / "repository")
         yield place
