@@ -395,6 +395,17 @@ def test_long_an_osd_that_hangs_in_its_start_is_reported(office):
     assert a.ceph("osd stat")["num_up_osds"] == 4
     assert view["state"] != "healthy" and not view[b.name]["may_reboot"]
     assert [disk["id"] for disk in view[a.name]["disks"] if disk["state"] == "down"] == [stuck]
+
+    def is_reported():
+        view = office.status(b)
+        assert view["state"] != "healthy" and not view[b.name]["may_reboot"]
+        return view[a.name]["disks"][0]["state"] != "unknown"
+
+    # Neither a missing agent nor a new one hides it.
+    a.kill("host")
+    wait.until("A's report has expired", lambda: not is_reported(), SECONDS, 0.5)
+    a.start("host")
+    wait.until("A reports again", is_reported, SECONDS, 0.5)
     for flag in ("nodown", "noup"):
         a.ceph(f"osd unset {flag}")
     office.settle()

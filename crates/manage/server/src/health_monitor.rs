@@ -42,7 +42,7 @@ fn split_brain(app: &App) -> Vec<HealthCheck> {
     let check = |node: &String| {
         let message = format!("split brain: node {node} runs a separate copy of the cluster");
         HealthCheck::new(HealthStatus::Critical, "split-brain", node, message)
-            .cause("quorum was forced, and hosts that were taken to be lost are running")
+            .cause("quorum was forced, and hosts that were declared lost are running")
             .remedy("run `sanctum cluster forget` on each node where quorum was not forced, then add it again")
     };
     let nodes = app.cluster().node().map(|node| node.member().split_nodes());

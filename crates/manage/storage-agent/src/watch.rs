@@ -41,8 +41,8 @@ struct Probes {
     monitors: BTreeMap<u32, Shared<Probe>>,
     /// The kernel name of each own disk, and when its label was last read.
     devices: BTreeMap<u32, Shared<(Option<String>, Instant)>>,
-    /// When each own OSD was last active.
-    active: BTreeMap<u32, Shared<Instant>>,
+    /// When each own OSD was last seen active, if ever.
+    active: BTreeMap<u32, Shared<Option<Instant>>>,
 }
 
 #[derive(Debug)]
@@ -125,10 +125,10 @@ fn follow_device(disk: Disk) -> Shared<(Option<String>, Instant)> {
 }
 
 /// An OSD that hangs in its start already sends its banner, so only its admin socket shows whether it works.
-fn follow_activity(home: Home, number: u32) -> Shared<Instant> {
-    repeat(Arc::new(Mutex::new(now())), limits::POLL / 2, move |last| {
+fn follow_activity(home: Home, number: u32) -> Shared<Option<Instant>> {
+    repeat(Arc::new(Mutex::new(None)), limits::POLL / 2, move |last| {
         if daemons::is_active(&home, number) {
-            *last.lock() = now();
+            *last.lock() = Some(now());
         }
     })
 }
@@ -286,7 +286,10 @@ impl Watch {
             ..Report::default()
         };
         for (number, last) in &probes.active {
-            if last.lock().elapsed() > limits::INACTIVE_AFTER {
+            if last
+                .lock()
+                .is_none_or(|at| at.elapsed() > limits::INACTIVE_AFTER)
+            {
                 report.inactive.insert(*number);
             }
         }

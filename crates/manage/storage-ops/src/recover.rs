@@ -4,9 +4,9 @@ use api::storage::StorageRecovery;
 use api::task::{Task, TaskKind};
 use api::{Code, Problem, Result, problem};
 use changes::By;
-use cluster::State;
 use cluster::model::{Kind, Wish};
 use cluster::storage::{Host, Scheme, Stage, Storage};
+use cluster::{Command, State};
 use storage_rules::report::{Reports, facts};
 use storage_rules::request::{Keys, Step};
 use tasks::Running;
@@ -16,7 +16,7 @@ use crate::site::{Site, new_key};
 use crate::{StorageOps, goal, limits, requests};
 
 const AFTER_FORCED_QUORUM: &str = "no data was given up, but the cluster's quorum was forced. As soon as another server runs, use \
-    `sanctum cluster forget` on it, and add it again with `sanctum site add`; it keeps its disks. See \"Recover from lost hosts\" in the manual";
+    `sanctum cluster forget` on it, and add it again with `sanctum site prepare` and `sanctum site add`; it keeps its disks. See \"Recover from lost hosts\" in the manual";
 
 /// Checks the request, and starts the recovery. After an interruption, the administrator repeats it.
 #[boxed::future]
@@ -183,19 +183,14 @@ fn check_roles_stopped(state: &State) -> Result<()> {
     });
     match Vec::from_iter(running.map(|(name, _)| name.as_str())).join(", ").as_str() {
         "" => Ok(()),
-        names => Err(problem!(InUse, "the disks will go back in time, but these roles are not stopped: {names}")
+        names => Err(problem!(InUse, "the disks may go back in time, but these roles are not stopped: {names}")
             .next("stop each with `sanctum vm stop --force` or `sanctum cluster role stop`, disconnect other initiators, then repeat the command; if blocked I/O keeps a role from stopping, reboot its node")),
     }
 }
 
 /// Stops the recovery if a host or disk has returned since the request.
 #[boxed::future]
-async fn check_still_lost(
-    site: &Site,
-    hosts: &[u32],
-    disks: &[u32],
-    was_forced: bool,
-) -> Result<()> {
+async fn check_still_lost(site: &Site, hosts: &[u32], disks: &[u32]) -> Result<()> {
     // Reports expire while the node restarts, and a missing report would look like silence.
     let fresh = site.report(site.node.name()).await;
     let fresh = fresh.map_err(|problem| {
@@ -207,7 +202,6 @@ async fn check_still_lost(
         .members()
         .find(|host| hosts.contains(&host.id) && host_responds(&reports, host));
     match host {
-        Some(host) if was_forced => Err(returned(&host.name).next(AFTER_FORCED_QUORUM)),
         Some(host) => Err(returned(&host.name)),
         None => check_disks_silent(&reports, disks),
     }
@@ -230,14 +224,7 @@ fn returned(name: &str) -> Problem {
 
 /// Forces the cluster's quorum on this node.
 #[boxed::future]
-async fn force_quorum(
-    ops: &StorageOps,
-    hosts: &[u32],
-    disks: &[u32],
-    running: &Running,
-) -> Result<()> {
-    check_still_lost(&ops.site()?, hosts, disks, false).await?;
-    begin(running, "force the cluster's quorum", false)?;
+async fn force_quorum(ops: &StorageOps) -> Result<()> {
     let (name, mut progress) = (
         ops.site()?.look(|state| state.settings.name.clone()),
         cluster_ops::Progress::new(|_| ()),
@@ -247,38 +234,31 @@ async fn force_quorum(
         .map_err(host_ops::cluster_problem)
 }
 
-/// Records a step that cannot be undone, unless the task is canceled.
-fn begin(running: &Running, step: &str, was_forced: bool) -> Result<()> {
+/// Records the start of a step, unless the task is canceled.
+fn begin(running: &Running, step: &str) -> Result<()> {
     if running.is_cancelled() {
-        let next = if was_forced {
-            AFTER_FORCED_QUORUM
-        } else {
-            "check `sanctum storage status`"
-        };
-        return Err(problem!(Cancelled, "the recovery was canceled").next(next));
+        return Err(
+            problem!(Cancelled, "the recovery was canceled").next("check `sanctum storage status`")
+        );
     }
     running.step(step);
     Ok(())
 }
 
+/// Returns the command that gives up the lost hosts, and this server if it must then force Ceph's quorum.
 #[boxed::future]
-async fn run(ops: StorageOps, lost: Vec<u32>, disks: Vec<u32>, running: Running) -> Result<()> {
-    let mut storage = ops.site()?.storage()?;
-    let is_alone = storage.layout.members().all(|host| {
-        lost.contains(&host.id)
-            || host.monitor.is_none()
-            || ops.site().is_ok_and(|it| it.node.name() == host.name)
-    });
-    running.step("check the cluster's quorum");
-    let lacks_quorum = is_alone && ops.site()?.sync().await.is_err();
-    if lacks_quorum {
-        force_quorum(&ops, &lost, &disks, &running).await?;
-    }
+async fn prepare(
+    ops: &StorageOps,
+    lost: &[u32],
+    disks: &[u32],
+    is_alone: bool,
+    running: &Running,
+) -> Result<(Command, Option<Host>)> {
     let site = ops.site()?;
     site.sync().await?;
-    check_still_lost(&site, &lost, &disks, lacks_quorum).await?;
-    begin(&running, "give up the lost hosts and disks", lacks_quorum)?;
-    storage = site.storage()?;
+    check_still_lost(&site, lost, disks).await?;
+    begin(running, "give up the lost hosts and disks")?;
+    let mut storage = site.storage()?;
     let mut layout = storage.layout.clone();
     layout
         .hosts
@@ -307,9 +287,35 @@ async fn run(ops: StorageOps, lost: Vec<u32>, disks: Vec<u32>, running: Running)
         problem!(Refused, "this server has no monitor")
             .next("run the command on a server that has one")
     })?;
+    Ok((
+        Site::replacement(&storage, layout),
+        must_force.then_some(own),
+    ))
+}
+
+#[boxed::future]
+async fn run(ops: StorageOps, lost: Vec<u32>, disks: Vec<u32>, running: Running) -> Result<()> {
+    let is_alone = ops.site()?.storage()?.layout.members().all(|host| {
+        lost.contains(&host.id)
+            || host.monitor.is_none()
+            || ops.site().is_ok_and(|it| it.node.name() == host.name)
+    });
+    running.step("check the cluster's quorum");
+    let lacks_quorum = is_alone && ops.site()?.sync().await.is_err();
+    if lacks_quorum {
+        check_still_lost(&ops.site()?, &lost, &disks).await?;
+        begin(&running, "force the cluster's quorum")?;
+        force_quorum(&ops).await?;
+    }
+    let prepared = prepare(&ops, &lost, &disks, is_alone, &running).await;
+    let (command, forcing) = prepared.map_err(|problem| match lacks_quorum {
+        true => problem.next(AFTER_FORCED_QUORUM),
+        false => problem,
+    })?;
+    let site = ops.site()?;
     // This cannot be undone: a lost host is never contacted or admitted again.
-    site.commit(Site::replacement(&storage, layout)).await?;
-    if must_force {
+    site.commit(command).await?;
+    if let Some(own) = forcing {
         running.step("force Ceph's quorum");
         let mut result = Ok(None);
         // The leader's own steps may change the layout, or occupy the agent.
@@ -321,7 +327,14 @@ async fn run(ops: StorageOps, lost: Vec<u32>, disks: Vec<u32>, running: Running)
         }
         result?;
     }
-    let gave_up = resume(&site, &disks, &running).await?;
+    let mut gave_up = false;
+    let resumed = resume(&site, &disks, &running, &mut gave_up).await;
+    resumed.map_err(|mut problem| {
+        problem.details.extend(gave_up.then(|| {
+            "Data may already be lost. After the recovery, restore the VMs from backups.".to_owned()
+        }));
+        problem
+    })?;
     running.conclude(&conclusion(gave_up));
     Ok(())
 }
@@ -341,35 +354,32 @@ fn conclusion(gave_up: bool) -> String {
     )
 }
 
-/// Returns whether data had to be given up: that of the `named` disks, and of the lost hosts.
+/// Waits until Ceph serves all data. If that needs the `named` disks or the lost hosts, gives their data up and sets `gave_up`.
 #[boxed::future]
-async fn resume(site: &Site, named: &[u32], running: &Running) -> Result<bool> {
+async fn resume(site: &Site, named: &[u32], running: &Running, gave_up: &mut bool) -> Result<()> {
+    const STEP: &str = "wait until Ceph serves all data";
     let layout = site.storage()?.layout;
     let of_hosts = layout.disks().filter(|(host, _)| host.lost);
     let lost = Vec::from_iter(of_hosts.map(|(_, disk)| &disk.number).chain(named).copied());
-    let (mut advanced, mut gave_up, mut reason) =
-        (tasks::now(), false, "Ceph has no statistics".to_owned());
+    let (mut advanced, mut reason) = (tasks::now(), "Ceph has no statistics".to_owned());
     let mut steps = std::collections::BTreeSet::new();
-    while advanced.elapsed() < limits::IDLE_TIME && running.step("wait until Ceph serves all data")
-    {
+    while advanced.elapsed() < limits::IDLE_TIME {
+        begin(running, STEP)?;
         sleep(limits::POLL).await;
         let (storage, reports) = (site.storage()?, site.ops.reports());
         if reports.values().any(|it| it.repairing.is_some()) {
             advanced = tasks::now();
             continue;
         }
-        check_disks_silent(&reports, named).map_err(|problem| match gave_up {
-            true => problem.next("data may already be lost: disconnect the disk, repeat the command, and restore the VMs from backups"),
-            false => problem,
-        })?;
+        check_disks_silent(&reports, named)?;
         let facts = facts(&reports).filter(|it| !lost.iter().any(|number| it.up.contains(number)));
         let Some((facts, data)) = facts.and_then(|it| Some((it, it.data.as_ref()?))) else {
             continue;
         };
         // An interrupted recovery may have given up the data.
-        gave_up |= lost.iter().any(|number| facts.given_up.contains(number));
+        *gave_up |= lost.iter().any(|number| facts.given_up.contains(number));
         if !data.unavailable {
-            return Ok(gave_up);
+            return Ok(());
         }
         let disks = Vec::from_iter(
             storage
@@ -392,8 +402,11 @@ async fn resume(site: &Site, named: &[u32], running: &Running) -> Result<bool> {
             }
         } else {
             site.look(check_roles_stopped)?;
-            (gave_up, reason) = (true, "some data has no usable copy".to_owned());
+            "some data has no usable copy".clone_into(&mut reason);
             for host in Vec::from_iter(storage.layout.servers()) {
+                // The next request cannot be undone.
+                begin(running, STEP)?;
+                *gave_up = true;
                 match site.apply(&storage, host, Step::GiveUp(lost.clone())).await {
                     Ok(step) => {
                         if steps.insert(step) {

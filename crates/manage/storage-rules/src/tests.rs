@@ -182,6 +182,15 @@ fn an_inactive_osd_is_down_although_ceph_lists_it_as_up() {
 }
 
 #[test]
+fn the_disks_of_a_server_without_a_report_are_unknown() {
+    let (storage, mut reports) = healthy();
+    reports.remove(&0);
+    let view = view(&storage, &reports);
+    assert_eq!(view.state, "degraded");
+    assert_eq!(view.summary, "all data has 4 copies, but osd.0 is unknown");
+}
+
+#[test]
 fn surplus_copies_and_a_missing_gateway_are_not_hidden() {
     let (mut storage, mut reports) = healthy();
     storage.layout.hosts[..2]

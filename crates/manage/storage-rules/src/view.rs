@@ -151,9 +151,10 @@ fn disk_view(reports: &Reports, host: &Host, disk: &Disk) -> StorageDisk {
         (Stage::New, ..) => "adding",
         (Stage::Leaving | Stage::Removed, ..) => "removing",
         (_, _, Some(None)) => "missing",
+        // Only the report of its own host shows whether an OSD works.
+        (_, None, _) | (_, Some(true), None) => "unknown",
         (_, Some(true), _) if !is_stuck(reports, disk) => "up",
         (_, Some(_), _) => "down",
-        (_, None, _) => "unknown",
     };
     StorageDisk {
         id: format!("osd.{}", disk.number),
@@ -257,7 +258,9 @@ fn flaw(hosts: &[StorageHost]) -> Option<String> {
     }) {
         return Some(format!("{} is not current", host.name));
     }
-    if let Some(disk) = disks.find(|disk| ["down", "missing"].contains(&disk.state.as_str())) {
+    if let Some(disk) =
+        disks.find(|disk| ["down", "missing", "unknown"].contains(&disk.state.as_str()))
+    {
         return Some(format!("{} is {}", disk.id, disk.state));
     }
     (monitors("up").count() < limits::MONITORS).then(|| match monitors("down").next() {
@@ -309,7 +312,7 @@ pub fn view(storage: &Storage, reports: &Reports) -> StorageView {
     };
     // Ceph stops writes when any disk is 95 % full.
     let fullest = disks()
-        .filter(|disk| disk.state == "up")
+        .filter(|disk| ["up", "unknown"].contains(&disk.state.as_str()))
         .filter_map(|disk| disk.used?.checked_div(disk.size / 1000))
         .max();
     StorageView {

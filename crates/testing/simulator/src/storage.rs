@@ -9,7 +9,7 @@ mod world;
 use std::collections::{BTreeSet, VecDeque};
 
 use cluster::State;
-use cluster::storage::{Disk, Flag, Layout, Scheme, Stage, Storage, StorageCommand};
+use cluster::storage::{Disk, Layout, Scheme, Stage, Storage, StorageCommand};
 pub use storage_rules::arbiter::Rule;
 use storage_rules::arbiter::{Arbiter, Decision, exclusions};
 use storage_rules::limits::STAND_ASIDE;
@@ -47,7 +47,7 @@ struct Run {
     /// When a fault last began or ended, a leader was elected, or a late command arrived.
     disturbed: u64,
     last_late: u64,
-    /// When a server was last recorded as behind or current.
+    /// When the set of current servers last changed.
     last_behind: u64,
     exclusions: u64,
 }
@@ -269,16 +269,17 @@ impl Run {
         match arbiter.decide(storage, &reports, &node.to_string(), self.now) {
             Some(Decision::Set(name, flags)) => {
                 self.check_decision(name.parse().unwrap_or_default(), &flags)?;
+                let current = self.current();
                 for (flag, value) in flags {
-                    if flag == Flag::Behind {
-                        self.last_behind = self.now;
-                    }
                     self.state
                         .apply(
                             self.now,
                             &StorageCommand::Flag(name.clone(), flag, value).into(),
                         )
                         .map_err(|it| it.to_string())?;
+                }
+                if self.current() != current {
+                    self.last_behind = self.now;
                 }
             }
             Some(Decision::HandOver(name)) => self.install(name.parse().unwrap_or_default()),

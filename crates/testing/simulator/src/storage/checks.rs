@@ -21,7 +21,7 @@ impl Run {
             .collect()
     }
 
-    fn current(&self) -> BTreeSet<usize> {
+    pub(super) fn current(&self) -> BTreeSet<usize> {
         self.servers(|server| self.status(server).behind.is_none())
     }
 
@@ -99,7 +99,7 @@ impl Run {
         let Some((leader, _)) = self
             .leader
             .as_ref()
-            .filter(|_| self.now - self.disturbed == 14_000)
+            .filter(|_| [14_000, 15_000].contains(&(self.now - self.disturbed)))
         else {
             return Ok(());
         };
