@@ -3,6 +3,7 @@
 import contextlib
 import fcntl
 import signal
+import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -212,6 +213,12 @@ def test_long_b_never_returns(office, holders, catch_up):
         wait.until("the role finds the old data", lambda: data.lines("stale"), SECONDS, 1)
 
 
+def cancel_task(host):
+    (task,) = (it["id"] for it in host.ask("task list") if it["state"] == "running")
+    # `task cancel` would wait for the task's end.
+    host.sh(f"curl --fail --unix-socket /run/sanctum/node/api.sock -X DELETE http://localhost/api/v1/tasks/{task}")
+
+
 @contextlib.contextmanager
 def paused_recovery(host, lost, error):
     """Holds a recovery while it forces the cluster's quorum. After the block, it must fail with this error."""
@@ -288,9 +295,7 @@ def test_long_a_server_and_then_a_disk_or_the_witness_fail(office, holders):
     wait.until("health names the remedy", lambda: "storage recover" in str(b.ask("health")), SECONDS, 1)
     if holders == "bbb":
         with paused_recovery(b, f"{a},{office.witness}", "quorum was forced"):
-            (task,) = (it["id"] for it in b.ask("task list") if it["state"] == "running")
-            # `task cancel` would wait for the task's end.
-            b.sh(f"curl --fail --unix-socket /run/sanctum/node/api.sock -X DELETE http://localhost/api/v1/tasks/{task}")
+            cancel_task(b)
         assert office.status()[a.name]["state"] != "lost"
     assert "Data was lost" not in b.run(f"storage recover --lost {a},{office.witness} --confirm {POOL}")
     data.verify()
@@ -353,6 +358,41 @@ def test_long_a_recovery_prefers_an_old_copy_to_an_empty_one(office):
     office.await_state("unavailable", by=b)
     assert "Data was lost" in b.run(f"storage recover --lost {broken} --confirm {POOL}")
     assert sorted(b.sh(f"{rados} -N old ls").split()) == old
+
+
+def test_long_a_canceled_recovery_gives_up_no_further_data(office):
+    """The recovery asks A and then B to give up the data. A mock of A's agent holds the first request until the cancelation."""
+    a, b = office.build(flags="--copies 2")
+    office.settle()
+    a.power_off()
+    office.await_state("excluded", a)
+    b.sh(f"rados -c {CONF} -p {POOL} bench 30 write -b 4096 --max-objects 64 --no-cleanup")
+    b.break_disk(broken := b.osds()[0])
+    a.boot()
+    wait.until("A's disks are up", lambda: b.ceph("osd stat")["num_up_osds"] == 3, SECONDS, 1)
+    office.await_state("unavailable", by=b)
+    recover = f"storage recover --lost {broken} --confirm {POOL}"
+
+    a.kill("host")
+    a.sh("ln -sf /srv/agent.sock /run/sanctum/host/agent.sock")
+    with ThreadPoolExecutor() as pool, socket.socket(socket.AF_UNIX) as agent:
+        # The absolute path could exceed the limit of a socket address.
+        with contextlib.chdir(a.machine.srv):
+            agent.bind("agent.sock")
+        agent.listen()
+        agent.settimeout(SECONDS)
+        recovery = pool.submit(b.machine.run, b.words(recover), seconds=SECONDS, check=False)
+        while not recovery.done():
+            with agent.accept()[0] as connection, connection.makefile("rb") as request:
+                if b'"give-up"' in request.read():
+                    cancel_task(b)
+                    break
+    done = recovery.result()
+    assert not any(osd["lost_at"] for osd in b.ceph("osd dump")["osds"])
+    assert done.returncode != 0 and "canceled" in done.stderr and "Data may already be lost" in done.stderr, done.stderr
+
+    a.start("host")
+    assert "Data was lost" in b.run(recover)
 
 
 def test_long_without_exclusions_two_servers_stall(office):
