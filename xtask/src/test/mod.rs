@@ -247,7 +247,7 @@ mod tests {
     fn all_bounds_together_allow_no_endless_run() {
         let sum = |stages: &[Stage]| stages.iter().map(|stage| stage.minutes).sum::<u64>();
         let phases = SCHEDULE.map(|phase| sum(phase.foreground).max(sum(phase.background)));
-        let minutes = BUILD.minutes + phases.iter().sum::<u64>();
+        let minutes = BUILD.minutes + stages::STORAGE_ALONE_MINUTES + phases.iter().sum::<u64>();
         assert!(minutes < 6 * 60, "the limits add up to {minutes} min");
     }
 }

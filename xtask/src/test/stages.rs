@@ -140,10 +140,13 @@ const PYTHON: Stage = Stage {
 const ALONE: Stage = Stage {
     name: "alone",
     about: "end-to-end cases that need the machine for themselves",
-    minutes: 55,
+    minutes: 30,
     needs: &[Need::Debian, Need::Python],
     work: Work::Suites("alone", false),
 };
+
+/// What the long cases of suite `storage` add to the limit of [`ALONE`], when they all run.
+pub(super) const STORAGE_ALONE_MINUTES: u64 = 25;
 
 const FMT: Stage = Stage {
     name: "fmt",
@@ -358,6 +361,12 @@ impl Plan<'_> {
         self.long || self.only.iter().any(|name| SUITES.contains(&name.as_str()))
     }
 
+    fn minutes(&self, stage: &Stage) -> u64 {
+        let has_storage = self.runs_long_cases() && self.shard.is_none();
+        let has_storage = has_storage && (self.names(ALONE.name) || self.names("storage"));
+        stage.minutes + u64::from(has_storage && stage.name == ALONE.name) * STORAGE_ALONE_MINUTES
+    }
+
     fn pytest(&self, stage: &str, markers: &str, parallel: bool) -> (Command, Report) {
         let mut suites = SUITES.to_vec();
         suites.retain(|suite| self.names(stage) || self.names(suite));
@@ -417,13 +426,13 @@ impl Stage {
                 with_report(plan.pytest(self.name, markers, parallel))
             }
         };
-        let bound = Duration::from_mins(self.minutes);
+        let (name, minutes) = (self.name, plan.minutes(self));
+        let bound = Duration::from_mins(minutes);
         if priority == Priority::Idle {
             command = commands::idle(&command, bound);
         }
         let ended = process::run(command.current_dir(plan.root), bound, &mut *print)?;
         if ended == Ended::OverTime {
-            let (name, minutes) = (self.name, self.minutes);
             print(&format!("{name} was killed at its limit of {minutes} min"));
         }
         Ok((ended.success(), report.map(Report::read).transpose()?))
