@@ -187,7 +187,10 @@ fn the_disks_of_a_server_without_a_report_are_unknown() {
     reports.remove(&0);
     let view = view(&storage, &reports);
     assert_eq!(view.state, "degraded");
-    assert_eq!(view.summary, "all data has 4 copies, but osd.0 is unknown");
+    assert_eq!(
+        view.summary,
+        "all data has 4 copies, but a does not report the state of its disks"
+    );
 }
 
 #[test]

@@ -247,7 +247,9 @@ fn outage(storage: &Storage, reports: &Reports) -> Option<String> {
 
 /// The first server, disk or monitor that is not ready.
 fn flaw(hosts: &[StorageHost]) -> Option<String> {
-    let mut disks = hosts.iter().flat_map(|host| &host.disks);
+    let mut disks = hosts
+        .iter()
+        .flat_map(|host| host.disks.iter().map(move |disk| (host, disk)));
     let monitors = |state| {
         hosts
             .iter()
@@ -258,10 +260,13 @@ fn flaw(hosts: &[StorageHost]) -> Option<String> {
     }) {
         return Some(format!("{} is not current", host.name));
     }
-    if let Some(disk) =
-        disks.find(|disk| ["down", "missing", "unknown"].contains(&disk.state.as_str()))
+    if let Some((host, disk)) =
+        disks.find(|(_, disk)| ["down", "missing", "unknown"].contains(&disk.state.as_str()))
     {
-        return Some(format!("{} is {}", disk.id, disk.state));
+        return Some(match disk.state.as_str() {
+            "unknown" => format!("{} does not report the state of its disks", host.name),
+            state => format!("{} is {state}", disk.id),
+        });
     }
     (monitors("up").count() < limits::MONITORS).then(|| match monitors("down").next() {
         Some(host) => format!("the monitor of {} is down", host.name),
