@@ -33,8 +33,10 @@ async fn next_turn(ops: &StorageOps, pause: Duration) -> (Site, Storage, u64) {
 #[boxed::future]
 pub(crate) async fn decide(ops: &StorageOps) {
     let (mut arbiter, mut known_term, began) = (Arbiter::default(), None, tasks::now());
+    let mut pause = limits::TICK;
     loop {
-        let (site, storage, term) = next_turn(ops, limits::TICK).await;
+        let (site, storage, term) = next_turn(ops, pause).await;
+        pause = limits::TICK;
         if known_term != Some(term) {
             // A new leader may not have applied the last decisions of the previous one.
             (arbiter, known_term) = (Arbiter::default(), site.sync().await.ok().map(|()| term));
@@ -49,7 +51,7 @@ pub(crate) async fn decide(ops: &StorageOps) {
             continue;
         };
         tracing::info!(?decision, "replicated storage");
-        let member = site.node.member();
+        let (member, is_followed) = (site.node.member(), decision.is_followed_at_once());
         match decision {
             Decision::Set(name, flags) => {
                 let commands = flags
@@ -57,6 +59,8 @@ pub(crate) async fn decide(ops: &StorageOps) {
                     .map(|(flag, value)| StorageCommand::Flag(name.clone(), flag, value).into());
                 if member.decide(term, Command::each(commands)).await.is_err() {
                     known_term = None;
+                } else if is_followed {
+                    pause = Duration::ZERO;
                 }
             }
             Decision::HandOver(name) => {

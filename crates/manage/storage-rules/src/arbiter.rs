@@ -22,6 +22,15 @@ pub enum Decision {
     StandAside,
 }
 
+impl Decision {
+    /// Whether the next decision follows without a pause. A changed exclusion must first reach Ceph, and a handover
+    /// would delay that.
+    #[must_use]
+    pub fn is_followed_at_once(&self) -> bool {
+        matches!(self, Self::Set(_, flags) if flags.iter().all(|(flag, _)| *flag != Flag::Excluded))
+    }
+}
+
 /// The rules of the arbiter. The simulator removes each in turn.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Rule {

@@ -47,8 +47,6 @@ struct Run {
     /// When a fault last began or ended, a leader was elected, or a late command arrived.
     disturbed: u64,
     last_late: u64,
-    /// When the set of current servers last changed.
-    last_behind: u64,
     exclusions: u64,
 }
 
@@ -112,7 +110,6 @@ impl Run {
             late: Vec::new(),
             disturbed: 0,
             last_late: 0,
-            last_behind: 0,
             exclusions: 0,
         }
     }
@@ -200,7 +197,15 @@ impl Run {
             self.world.tick();
             self.observe();
             self.elect();
-            self.lead()?;
+            let mut decisions = 0;
+            while self.lead()? {
+                decisions += 1;
+                checks::require(
+                    decisions <= 2 * HOSTS,
+                    "RESTLESS: the arbiter keeps changing its decisions",
+                )?;
+            }
+            self.enforce();
             self.check_calm()?;
         }
         Ok(())
@@ -252,9 +257,10 @@ impl Run {
         }
     }
 
-    fn lead(&mut self) -> Result<(), String> {
+    /// Makes one decision. Returns whether the next follows at once.
+    fn lead(&mut self) -> Result<bool, String> {
         let (Some((node, arbiter)), Some(storage)) = (&mut self.leader, &self.state.storage) else {
-            return Ok(());
+            return Ok(false);
         };
         let node = *node;
         let mut reports: Reports = (0..HOSTS)
@@ -266,10 +272,11 @@ impl Run {
                 age: self.facts_lag as u64 * TICK,
                 ..facts.clone()
             });
-        match arbiter.decide(storage, &reports, &node.to_string(), self.now) {
+        let decision = arbiter.decide(storage, &reports, &node.to_string(), self.now);
+        let is_followed = decision.as_ref().is_some_and(Decision::is_followed_at_once);
+        match decision {
             Some(Decision::Set(name, flags)) => {
                 self.check_decision(name.parse().unwrap_or_default(), &flags)?;
-                let current = self.current();
                 for (flag, value) in flags {
                     self.state
                         .apply(
@@ -278,13 +285,18 @@ impl Run {
                         )
                         .map_err(|it| it.to_string())?;
                 }
-                if self.current() != current {
-                    self.last_behind = self.now;
-                }
             }
             Some(Decision::HandOver(name)) => self.install(name.parse().unwrap_or_default()),
             Some(Decision::StandAside) => self.aside_until[node] = self.now + STAND_ASIDE,
             None => {}
+        }
+        Ok(is_followed)
+    }
+
+    /// The leader sends the exclusions to Ceph.
+    fn enforce(&mut self) {
+        if self.leader.is_none() {
+            return;
         }
         let wanted = exclusions(self.storage());
         if wanted != self.sent && self.random.u8(..8) == 0 {
@@ -297,6 +309,5 @@ impl Run {
             self.exclusions += wanted.difference(&self.sent).count() as u64;
             (self.world.noup, self.sent) = (wanted.clone(), wanted);
         }
-        Ok(())
     }
 }

@@ -166,6 +166,12 @@ fn a_server_that_is_held_back_replaces_one_that_fails() {
     }
 }
 
+/// All three servers catch up together, and the leader is the last to be recorded as current.
+#[test]
+fn servers_that_catch_up_together_are_recorded_together() {
+    assert_eq!(storage::run(777, None).err(), None);
+}
+
 #[test]
 fn exclusions_need_each_of_their_rules() {
     let rules = [

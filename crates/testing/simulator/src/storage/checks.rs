@@ -21,7 +21,7 @@ impl Run {
             .collect()
     }
 
-    pub(super) fn current(&self) -> BTreeSet<usize> {
+    fn current(&self) -> BTreeSet<usize> {
         self.servers(|server| self.status(server).behind.is_none())
     }
 
@@ -126,11 +126,8 @@ impl Run {
                 && self.may_lead(*server)
                 && (current.len() == 1 || world.calls(*leader, *server))
         };
-        // The arbiter makes one decision in each tick, so a handover follows its cause after a few ticks.
         require(
-            current.contains(leader)
-                || self.now < self.last_behind + 1000
-                || !current.iter().any(is_better),
+            current.contains(leader) || !current.iter().any(is_better),
             "LEADER: a server that is behind keeps leading",
         )
     }
