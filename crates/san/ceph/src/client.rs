@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 use zeroize::Zeroizing;
@@ -52,6 +53,12 @@ const TUNING: [(&str, &str); 7] = [
     // The callers limit their requests, and thus the responses.
     ("ms_dispatch_throttle_bytes", "0"),
 ];
+
+/// The number of network threads for a host that has too few cores for Ceph's default of three.
+/// There, each further thread adds wake-ups and no throughput.
+fn network_threads(cores: usize) -> Option<usize> {
+    Some((cores / 2).max(1)).filter(|threads| *threads < 3)
+}
 
 fn library() -> Result<&'static Library, Error> {
     Library::get().map_err(|reason| Error::Library { reason })
@@ -208,6 +215,11 @@ fn connect(
     for (option, value) in TUNING {
         let _ = set(option, value.as_bytes());
     }
+    if let Ok(cores) = available_parallelism()
+        && let Some(threads) = network_threads(cores.get())
+    {
+        let _ = set("ms_async_op_threads", threads.to_string().as_bytes());
+    }
     set(
         "client_mount_timeout",
         CONNECT_TIMEOUT.as_secs().to_string().as_bytes(),
@@ -229,5 +241,19 @@ fn connect(
             Err(invalid("mon_host or the key is malformed".to_owned()))
         }
         Err(errno) => Err(connect_error(errno)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_small_hosts_get_fewer_network_threads() {
+        let threads = [1, 2, 3, 4, 5, 6, 64].map(network_threads);
+        assert_eq!(
+            threads,
+            [Some(1), Some(1), Some(1), Some(2), Some(2), None, None]
+        );
     }
 }
