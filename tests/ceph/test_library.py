@@ -1,10 +1,12 @@
-"""A host that cannot load librbd."""
+"""How a host loads and runs librbd."""
 
+import contextlib
+import os
 from pathlib import Path
 
 import pytest
 
-from ceph.cluster import POOL
+from ceph.cluster import POOL, USER
 from harness import programs
 from harness.cli import CommandFailed
 from harness.sanctum import SanctumServer
@@ -28,3 +30,18 @@ def test_only_rbd_devices_need_the_library(context):
         host.cli.run("device", "create", "rbd", "disk", "--pool", POOL, "--size", "1M", "--ceph-conf", str(conf))
     host.cli.run("device", "create", "image", "disk", "--size", "1M")
     assert "librados" not in Path(f"/proc/{host.pid()}/maps").read_text()
+
+
+def test_long_thread_pools_use_at_most_half_the_cores(group, context):
+    gateway = group.gateways[0]
+    # Without a value of its own, librados aborts at this change.
+    group.ceph.ceph("config", "set", f"client.{USER}", "librados_thread_count", "64")
+    context.cleanup.callback(group.ceph.ceph, "config", "rm", f"client.{USER}", "librados_thread_count")
+    group.disk(gateway)
+    names = []
+    for thread in Path(f"/proc/{gateway.pid()}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            names.append((thread / "comm").read_text())
+    clients, most = names.count("msgr-worker-0\n"), max(1, len(os.sched_getaffinity(0)) // 2)
+    for pool in ("msgr-worker-", "io_context_pool"):
+        assert 1 <= sum(name.startswith(pool) for name in names) <= clients * most, names

@@ -54,11 +54,9 @@ const TUNING: [(&str, &str); 7] = [
     ("ms_dispatch_throttle_bytes", "0"),
 ];
 
-/// The number of network threads for a host that has too few cores for Ceph's default of three.
-/// There, each further thread adds wake-ups and no throughput.
-fn network_threads(cores: usize) -> Option<usize> {
-    Some((cores / 2).max(1)).filter(|threads| *threads < 3)
-}
+/// The sizes of Ceph's thread pools. Beyond half the cores, a further thread adds wake-ups and no throughput.
+/// Setting them also overrides the monitors: librados aborts the process when they resize its pool.
+const THREADS: [&str; 2] = ["ms_async_op_threads", "librados_thread_count"];
 
 fn library() -> Result<&'static Library, Error> {
     Library::get().map_err(|reason| Error::Library { reason })
@@ -215,10 +213,11 @@ fn connect(
     for (option, value) in TUNING {
         let _ = set(option, value.as_bytes());
     }
-    if let Ok(cores) = available_parallelism()
-        && let Some(threads) = network_threads(cores.get())
-    {
-        let _ = set("ms_async_op_threads", threads.to_string().as_bytes());
+    let most = available_parallelism().map_or(usize::MAX, |cores| (cores.get() / 2).max(1));
+    for option in THREADS {
+        if let Ok(Ok(threads)) = cluster.get(option).map(|text| text.parse::<usize>()) {
+            set(option, threads.min(most).to_string().as_bytes())?;
+        }
     }
     set(
         "client_mount_timeout",
@@ -241,19 +240,5 @@ fn connect(
             Err(invalid("mon_host or the key is malformed".to_owned()))
         }
         Err(errno) => Err(connect_error(errno)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_small_hosts_get_fewer_network_threads() {
-        let threads = [1, 2, 3, 4, 5, 6, 64].map(network_threads);
-        assert_eq!(
-            threads,
-            [Some(1), Some(1), Some(1), Some(2), Some(2), None, None]
-        );
     }
 }
