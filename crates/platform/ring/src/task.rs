@@ -42,10 +42,14 @@ impl RunQueue {
     }
 
     fn push(&self, index: u32) {
-        self.woken.lock().push(index);
-        // The reactor looks at the queue before it sleeps; only a wake from elsewhere can come
-        // while it does.
-        if std::thread::current().id() != self.owner {
+        let is_first = {
+            let mut woken = self.woken.lock();
+            woken.push(index);
+            woken.len() == 1
+        };
+        // The reactor checks the queue before it sleeps and takes all of it afterwards, so only a first entry from
+        // another thread needs a signal.
+        if is_first && std::thread::current().id() != self.owner {
             self.signal.write();
         }
     }
@@ -83,5 +87,25 @@ impl Wake for TaskWake {
         if !self.queued.swap(true, Ordering::AcqRel) {
             self.queue.push(self.index);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_thread_signals_once_for_each_batch() {
+        let signal = Signal::new(false).unwrap();
+        let queue = RunQueue::new(Arc::clone(&signal));
+        let signals = |index| {
+            std::thread::scope(|scope| scope.spawn(|| queue.push(index)).join().unwrap());
+            signal.drain().unwrap()
+        };
+        assert!(signals(0) && !signals(1));
+        let mut batch = Vec::new();
+        queue.take(&mut batch);
+        assert_eq!(batch, [0, 1]);
+        assert!(signals(2));
     }
 }
