@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import re
 import shutil
@@ -76,16 +77,20 @@ def _bootstrapped() -> Path:
     mirror = Mirror.of_this_machine()
     place = programs.target_dir() / "debian" / mirror.release
     ready = place.with_name(f"{mirror.release}.complete")
-    if ready.exists():
-        return place
-    shutil.rmtree(place, ignore_errors=True)
-    place.mkdir(parents=True)
-    words = ["debootstrap", "--variant=minbase", mirror.release, str(place), mirror.uri]
-    done = subprocess.run(
-        words, env=_environment(), capture_output=True, text=True, timeout=_BOOTSTRAP_SECONDS, check=False
-    )
-    assert done.returncode == 0, f"debootstrap: {done.stdout[-2000:]}{done.stderr[-2000:]}"
-    ready.touch()
+    place.parent.mkdir(parents=True, exist_ok=True)
+    # Parallel workers share the tree.
+    with place.with_name(f"{mirror.release}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if ready.exists():
+            return place
+        shutil.rmtree(place, ignore_errors=True)
+        place.mkdir()
+        words = ["debootstrap", "--variant=minbase", mirror.release, str(place), mirror.uri]
+        done = subprocess.run(
+            words, env=_environment(), capture_output=True, text=True, timeout=_BOOTSTRAP_SECONDS, check=False
+        )
+        assert done.returncode == 0, f"debootstrap: {done.stdout[-2000:]}{done.stderr[-2000:]}"
+        ready.touch()
     return place
 
 
