@@ -7,6 +7,7 @@ import json
 import statistics
 import tempfile
 import time
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from storage.office import CONF, POOL, Host, office
 
 _FIO, _GOAL, _SECONDS = "fio rbd", 0.85, 5
 _TARGET = "iqn.2026-01.com.example:bench"
+_IMAGES = [f"bench{number}" for number in range(5)]
 _CASES = {"4 KiB read, depth 32": Load(), "4 KiB write, depth 32": Load(write=True)}
 _SETUP = "Two servers and a witness share all cores, with BlueStore on loop devices in RAM."
 
@@ -36,30 +38,38 @@ def _fill(host: Host, image: str, size: str) -> None:
 
 
 def rates(directory: Path, _charts: Path, rounds: int) -> Section:
-    """Both clients run on the server that owns the LUN."""
-    text = f"Random I/O on filled images with four copies, without librbd's cache. {_SETUP}"
+    """Both clients run on the server that owns the LUN.
+
+    The placement of an image's objects changes its rate by several per cent. So both clients use the same image in a round,
+    and the rounds cycle through several images.
+    """
+    text = f"Random I/O on the same filled images with four copies, without librbd's cache. {_SETUP}"
     section = Section("Replicated storage", text, {"iops": Measure("rate", "IOPS", swings=True)}, _FIO)
     with office(directory) as site:
         host, _ = site.build()
         address = site.place.address(host.machine)
-        for image in ("fio", "bench"):
+        for image in _IMAGES:
             _fill(host, image, "256M")
-        host.run(f"device create rbd bench --pool {POOL}")
-        for line in (f"target create {_TARGET}", "lun add bench bench --number 1", f"access add bench allow --network {address}/32"):
+        for line in (f"target create {_TARGET}", f"access add bench allow --network {address}/32"):
             host.run(line)
-        host.run(f"gateway move bench {host}")
 
-        def ours(case: str) -> None:
+        def ours(case: str, images: Iterator[str]) -> None:
+            """The gateway locks the image, so the device exists only during this round."""
+            image = next(images)
+            for line in (f"device create rbd {image} --pool {POOL}", f"lun add bench {image} --number 1", f"gateway move {image} {host}"):
+                host.run(line)
             assert host.machine.node is not None
             with isolation.named_network(host.machine.node.namespace):
                 section.add(case, OURS, iops=loads.run(_CASES[case], Place(address, 3260, _TARGET), _SECONDS, pinned=False)[0]["iops"])
+            for line in ("lun remove bench 1 --yes", f"device delete {image} --yes"):
+                host.run(line)
 
-        def direct(case: str) -> None:
+        def direct(case: str, images: Iterator[str]) -> None:
             options = f"--rw=rand{'write' if _CASES[case].write else 'read'} --bs=4k --iodepth=32 --norandommap --randrepeat=0"
-            section.add(case, _FIO, iops=_fio(host, "fio", f"{options} --time_based --runtime={_SECONDS}"))
+            section.add(case, _FIO, iops=_fio(host, next(images), f"{options} --time_based --runtime={_SECONDS}"))
 
         for case in _CASES:
-            in_turn(rounds, [partial(ours, case), partial(direct, case)])
+            in_turn(rounds, [partial(client, case, itertools.cycle(_IMAGES)) for client in (ours, direct)])
             section.promise(case, "iops", _GOAL)
     return section
 
