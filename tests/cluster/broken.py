@@ -216,8 +216,7 @@ def _broken_role(place: Site) -> Undo:
 
 def _shut_out(place: Site) -> Undo:
     target = add_disk(place, "shut")
-    place.san.cli.remove_rule(target, 1)
-    place.san.cli.add_rule(target, Rule("*", network=f"{place.address(place.nodes[0])}/32"))
+    place.san.cli.add_rule(target, Rule(network=f"{place.address(_node(place))}/32", action="deny"), position=1)
     return lambda: None
 
 
