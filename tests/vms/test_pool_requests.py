@@ -237,6 +237,18 @@ def test_long_life_cycle_across_gateways(context: Context) -> None:
     assert not ceph.rbd("ls").split()
 
 
+def test_long_a_grant_counts_at_once_at_every_gateway(context: Context) -> None:
+    _, (first, second) = _ceph_pool(context)
+    # A gateway also polls for changes, which could hide the fault in a single round.
+    for _ in range(5):
+        first.san.cli.run("pool", "release", "main", "--yes")
+        wait.until("the release is shared", lambda: not second.san.cli.run("pool", "list")[0]["cluster"])
+        with pytest.raises(Refused, match="not granted"):
+            second.ids()
+        first.grant(first.san)
+        assert not second.ids()
+
+
 def test_a_cluster_cannot_touch_the_disks_of_another(context: Context) -> None:
     site = Site(context)
     blue, red = _pool(site), _pool(site, name="red")

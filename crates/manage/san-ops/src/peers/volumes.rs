@@ -117,13 +117,17 @@ async fn granted(ops: &SanOps, pool: &Pool, id: &str) -> Result<Granted> {
 #[boxed::future]
 pub async fn serve(ops: SanOps, cluster: String, call: SignedCall) -> Encoded {
     let verify = || pools::verify::<Request>(&ops, &cluster, peer_api::VOLUMES.name, &call);
-    let (mut pool, mut request) = verify()?;
-    if pool.ceph_pool.is_some() && !matches!(request, Request::Status) {
-        // The cluster's previous request may have gone to another gateway.
-        ops.alone(|admin| async move { admin.pull_shared().await })
-            .await?;
-        (pool, request) = verify()?;
-    }
+    let (pool, request) = match verify() {
+        Ok((pool, request)) if pool.ceph_pool.is_none() || matches!(request, Request::Status) => {
+            (pool, request)
+        }
+        // The grant, or the cluster's previous request, may have gone to another gateway.
+        _ => {
+            ops.alone(|admin| async move { admin.pull_shared().await })
+                .await?;
+            verify()?
+        }
+    };
     let (ops, pool) = (&ops, &pool);
     request.serve(&Access { ops, pool }).await
 }
