@@ -237,7 +237,7 @@ def test_long_life_cycle_across_gateways(context: Context) -> None:
     assert not ceph.rbd("ls").split()
 
 
-def test_long_a_grant_counts_at_once_at_every_gateway(context: Context) -> None:
+def test_long_every_gateway_serves_volumes_immediately_after_a_grant(context: Context) -> None:
     _, (first, second) = _ceph_pool(context)
     # A gateway also polls for changes, which could hide the fault in a single round.
     for _ in range(5):

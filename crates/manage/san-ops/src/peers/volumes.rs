@@ -121,6 +121,7 @@ pub async fn serve(ops: SanOps, cluster: String, call: SignedCall) -> Encoded {
         Ok((pool, request)) if pool.ceph_pool.is_none() || matches!(request, Request::Status) => {
             (pool, request)
         }
+        Err(problem) if !crate::shared_schedules::is_member(&ops) => return Err(problem),
         // The grant, or the cluster's previous request, may have gone to another gateway.
         _ => {
             ops.alone(|admin| async move { admin.pull_shared().await })
