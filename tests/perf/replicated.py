@@ -19,7 +19,7 @@ from perf.san.load import Load, Place
 from storage.load import Guest, create_vm, place
 from storage.office import CONF, POOL, Host, office
 
-_FIO, _GOAL, _SECONDS = "fio rbd", 0.85, 5
+_FIO, _GOAL, _WARM_UP, _SECONDS = "fio rbd", 0.85, 1, 5
 _TARGET = "iqn.2026-01.com.example:bench"
 _IMAGES = [f"bench{number}" for number in range(5)]
 _CASES = {"4 KiB read, depth 32": Load(), "4 KiB write, depth 32": Load(write=True)}
@@ -60,13 +60,15 @@ def rates(directory: Path, _charts: Path, rounds: int) -> Section:
                 host.run(line)
             assert host.machine.node is not None
             with isolation.named_network(host.machine.node.namespace):
-                section.add(case, OURS, iops=loads.run(_CASES[case], Place(address, 3260, _TARGET), _SECONDS, pinned=False)[0]["iops"])
+                run = partial(loads.run, _CASES[case], Place(address, 3260, _TARGET), pinned=False)
+                run(_WARM_UP)
+                section.add(case, OURS, iops=run(_SECONDS)[0]["iops"])
             for line in ("lun remove bench 1 --yes", f"device delete {image} --yes"):
                 host.run(line)
 
         def direct(case: str, images: Iterator[str]) -> None:
             options = f"--rw=rand{'write' if _CASES[case].write else 'read'} --bs=4k --iodepth=32 --norandommap --randrepeat=0"
-            section.add(case, _FIO, iops=_fio(host, next(images), f"{options} --time_based --runtime={_SECONDS}"))
+            section.add(case, _FIO, iops=_fio(host, next(images), f"{options} --time_based --ramp_time={_WARM_UP} --runtime={_SECONDS}"))
 
         for case in _CASES:
             in_turn(rounds, [partial(client, case, itertools.cycle(_IMAGES)) for client in (ours, direct)])
