@@ -12,7 +12,7 @@ use storage_rules::report::Report;
 use storage_rules::request::{Request, Setup, Step};
 
 use crate::admin::{Admin, is_flagged};
-use crate::home::{self, Home, own};
+use crate::home::{Home, own};
 use crate::watch::{Watch, repeat};
 use crate::{check, daemons, disks, limits};
 
@@ -186,7 +186,7 @@ impl Agent {
             .iter()
             .flat_map(|setup| own(setup))
             .for_each(|own| daemons::pin_address(own, "delete"));
-        home::remove(&self.home.0)?;
+        self.home.delete()?;
         self.set(None);
         self.admin.disconnect();
         Ok(())

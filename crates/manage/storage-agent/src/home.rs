@@ -1,10 +1,10 @@
 //! Ceph's directory on this host: the stored setup, the configuration and the keyrings.
 
 use std::fmt::Write as _;
-use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use api::{Result, Secret, problem};
 use cluster::storage::{Host, Stage};
@@ -124,6 +124,27 @@ impl Home {
         self.write("setup.json", &serde_json::json!(setup).to_string())
     }
 
+    /// Deletes the directory. The setup goes last, because only an agent that has it resumes an interrupted deletion.
+    pub(crate) fn delete(&self) -> Result<()> {
+        match self.delete_all_but_setup() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => result.map_err(cannot(format!("delete {}", self.0.display())))?,
+        }
+        remove(&self.0)
+    }
+
+    pub(crate) fn delete_all_but_setup(&self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.0)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?;
+            } else if entry.file_name() != "setup.json" {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        fs::File::open(&self.0)?.sync_all()
+    }
+
     /// Durably writes a file that only root can read.
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<()> {
         tool::write(&self.0.join(name), Some(text), 0o600)
@@ -216,7 +237,7 @@ impl Home {
 /// Deletes a directory, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<()> {
     match fs::remove_dir_all(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result.map_err(cannot(format!("delete {}", path.display()))),
     }
 }

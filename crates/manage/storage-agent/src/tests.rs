@@ -73,10 +73,9 @@ fn a_failed_disk_is_marked_out_only_if_its_data_fits() {
     );
 }
 
-#[test]
-fn a_witness_cannot_reach_disks_or_inject_settings() {
+fn setup() -> Setup {
     let key = || Secret::new("AQ==");
-    let mut setup = Setup {
+    Setup {
         layout: layout(),
         keys: Keys {
             monitor: key(),
@@ -85,7 +84,25 @@ fn a_witness_cannot_reach_disks_or_inject_settings() {
             gateway: key(),
         },
         own: 0,
-    };
+    }
+}
+
+#[test]
+fn an_interrupted_deletion_keeps_the_setup_but_no_keyring() {
+    let home = Home(std::env::temp_dir().join(format!("sanctum-home-{}", std::process::id())));
+    home.store(&setup()).unwrap();
+    home.delete_all_but_setup().unwrap();
+    assert_eq!(std::fs::read_dir(&home.0).unwrap().count(), 1);
+    assert_eq!(home.load().unwrap().unwrap().layout.fsid, "f");
+    for _ in 0..2 {
+        home.delete().unwrap();
+        assert!(!home.0.exists());
+    }
+}
+
+#[test]
+fn a_witness_cannot_reach_disks_or_inject_settings() {
+    let mut setup = setup();
     let home = Home("/dev/null/ceph".into());
     let agent = Agent::start(home.clone());
     for request in [
