@@ -145,6 +145,8 @@ ALONE = (
     "storage/test_main.py::test_long_three_servers*",
     # It compares the blackouts of two builds.
     "vms/test_blackout.py::*",
+    # They bound the time of a failover, or stall a node for nearly its heartbeat timeout.
+    "cluster/test_leases.py::*",
     # They fail if an overloaded machine delays a gateway for a second or two.
     "ceph/test_conformance.py::test_long_*",
     "ceph/test_outages.py::test_long_frozen_osd_*",

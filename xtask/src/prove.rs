@@ -166,7 +166,7 @@ impl Prove {
                 let mut run = Run::suite(root, &["cluster", "-k", "failover_times"]);
                 run.command
                     .env("SANCTUM_FAILOVERS", self.failovers.to_string());
-                suite(root, run, u64::from(self.failovers) * 60 + 600)
+                suite(root, run, u64::from(self.failovers) * 120 + 600)
             })],
             "faults" => faults(root),
             "mishaps" => mishaps(root),

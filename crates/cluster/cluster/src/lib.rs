@@ -84,7 +84,7 @@ pub use command::{Answer, Command, Envelope, Refusal};
 pub use model::Place;
 pub use mover::Mover;
 pub use planner::{Contact, Seen, plan};
-pub use sight::{Ears, Signs};
+pub use sight::{Ears, Signs, last_leading_node};
 pub use state::{CORE, Record, Standing, State};
 pub use timing::Timing;
 pub use votes::{Step, step, voters};

@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use consensus_types::{Members, VoterId};
+
 use crate::Timing;
 use crate::model::{Boot, Sensitivity, Wait};
 use crate::planner::Contact;
@@ -59,6 +61,20 @@ impl Signs {
             },
         }
     }
+}
+
+/// The last node that led, given the one `known` so far and the current `leader`.
+///
+/// A witness is skipped: it leads only between two nodes, and has no lease of its own. The next leader asks it, like every
+/// other member, when it last heard that node. The answer also covers the leases that the witness confirmed as leader.
+#[must_use]
+pub fn last_leading_node(
+    known: Option<VoterId>,
+    leader: Option<VoterId>,
+    members: &Members,
+) -> Option<VoterId> {
+    let is_node = |id: &VoterId| members.find(*id).is_none_or(|member| !member.witness);
+    leader.filter(is_node).or(known)
 }
 
 /// What came from other hosts, by whatever names them.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use cluster::events::{Code, Note};
 use cluster::model::{NodeId, Wait};
-use cluster::{Command, Contact, Seen, Signs, State, Step, plan, step};
+use cluster::{Command, Contact, Seen, Signs, State, Step, last_leading_node, plan, step};
 use consensus::{Member, VoterId};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use trust::Fingerprint;
@@ -29,15 +29,16 @@ pub(crate) async fn run(inner: Arc<Inner>) {
             lead(&inner, now.term, since).await;
             inner.member.be_deaf_to(BTreeSet::new());
         }
-        before = now.leader.or(before);
+        before = last_leading_node(before, now.leader, &inner.member.voter().members());
         // It is the voter's own sender: it lives as long as the voter.
         let _ = watch.changed().await;
     }
 }
 
-/// Since when nobody else can have confirmed anything as the leader. At the latest since now, for a majority
-/// follows this one. If the leader before it was lost, and all others tell when they heard that one last, it
-/// is since then: it needed their answers.
+/// When another leader can last have confirmed a lease. In general that is now, because a majority follows this leader.
+///
+/// `before` is the last node that led. Each of its leases needed an answer from another member, so its last lease is no later
+/// than its last contact with any of them. That earlier time applies only if they all report it.
 async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
     let now = crate::now();
     let elected = Since {
@@ -64,17 +65,9 @@ async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
         let Ok(place) = member.address.parse::<Place>() else {
             return elected;
         };
-        let links = inner.member.links();
-        let asked = links
-            .call(&place, route::HEARD, &lost.host, inner.timing.silence / 2)
-            .await;
-        let Ok(HeardOf { term: at, ago }) = asked else {
+        let heard = last_contact(inner, &place, &lost.host, term).await;
+        if heard.is_none() {
             tracing::debug!(%id, "a voter did not report its last contact with the previous leader");
-            return elected;
-        };
-        // In an earlier term it would still follow that one.
-        let heard = ago.and_then(|ago| crate::now().checked_sub(Duration::from_millis(ago)));
-        if at < term || heard.is_none() {
             return elected;
         }
         last = last.max(heard);
@@ -83,6 +76,27 @@ async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
         elected: now,
         lost: last.map(|last| (lost.host, last)),
     }
+}
+
+/// When a member last answered the host `lost`. In a term before `term`, the member could still confirm a lease of that host,
+/// so it gets one heartbeat to learn of the election.
+async fn last_contact(
+    inner: &Inner,
+    member: &Place,
+    lost: &Fingerprint,
+    term: u64,
+) -> Option<Instant> {
+    let (links, timing) = (inner.member.links(), inner.timing);
+    let end = crate::now() + timing.beat;
+    while crate::now() < end {
+        let asked = links.call(member, route::HEARD, lost, timing.silence / 2);
+        let HeardOf { term: at, ago } = asked.await.ok()?;
+        if at >= term {
+            return crate::now().checked_sub(Duration::from_millis(ago?));
+        }
+        tokio::time::sleep(timing.beat / 10).await;
+    }
+    None
 }
 
 /// Since when this voter alone confirms what others ask.

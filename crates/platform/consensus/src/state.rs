@@ -64,10 +64,12 @@ pub(crate) struct Heard {
     /// The last leader, when it spoke, and whether it had a quorum.
     leader: Option<(VoterId, bool)>,
     at: Instant,
-    /// Candidates that this voter refused because their logs are older, since then.
-    refused: BTreeSet<VoterId>,
-    /// The last attempt of a witness to lead, or to hand over.
-    tried: Instant,
+    /// When this voter last refused each candidate because of an older log.
+    refused: BTreeMap<VoterId, Instant>,
+    /// When this witness last started an election.
+    campaigned: Instant,
+    /// The term and time of this witness's last leadership transfer.
+    transferred: Option<(u64, Instant)>,
     /// Since when the membership has been half changed.
     changing: Option<Instant>,
 }
@@ -78,8 +80,9 @@ impl Heard {
         Self {
             leader: None,
             at: now,
-            refused: BTreeSet::new(),
-            tried: now,
+            refused: BTreeMap::new(),
+            campaigned: now,
+            transferred: None,
             changing: None,
         }
     }
@@ -87,11 +90,10 @@ impl Heard {
     pub(crate) fn leader(&mut self, id: VoterId, quorum: bool) {
         self.leader = Some((id, quorum));
         self.at = Instant::now();
-        self.refused.clear();
     }
 
     pub(crate) fn refused(&mut self, id: VoterId) {
-        self.refused.insert(id);
+        self.refused.insert(id, Instant::now());
     }
 
     /// The leader that was heard within `silence`.
@@ -301,7 +303,10 @@ impl<M: StateMachine> Inner<M> {
             .map(|(id, _)| *id)
             .find(|id| matched(id) >= metrics.last_log_index);
         let Some(next) = next else { return };
-        if self.take_turn(self.post.timing.silence) {
+        let (term, pause) = (metrics.current_term, self.post.timing.silence);
+        let last = self.heard.lock().transferred;
+        if last.is_none_or(|(last, at)| last != term || at.elapsed() >= pause) {
+            self.heard.lock().transferred = Some((term, Instant::now()));
             tracing::info!(%next, "the witness is transferring leadership");
             let _ = self.raft.trigger().transfer_leader(next).await;
         }
@@ -311,35 +316,29 @@ impl<M: StateMachine> Inner<M> {
     /// lost leader for an older log, or nobody has led for a long time.
     async fn rescue(&self, members: &Members) {
         let timing = &self.post.timing;
-        let pause = {
-            let heard = self.heard.lock();
+        {
+            let mut heard = self.heard.lock();
+            // A refusal from before the leader's loss still counts: a refused candidate retries only after a long pause.
+            heard.refused.retain(|_, at| at.elapsed() < timing.rescue);
             if heard.lately(timing.silence).is_some() {
                 return;
             }
             let lost = heard.leader.map(|(leader, _)| leader);
             let mut others = members.voters.iter().filter(|(_, member)| !member.witness);
-            let only = others.all(|(id, _)| heard.refused.contains(id) || lost == Some(*id));
-            if only && !heard.refused.is_empty() {
+            let only = others.all(|(id, _)| heard.refused.contains_key(id) || lost == Some(*id));
+            let pause = if only && !heard.refused.is_empty() {
                 timing.heartbeat
             } else if heard.at.elapsed() > timing.rescue {
                 timing.rescue / 2
             } else {
                 return;
+            };
+            if heard.campaigned.elapsed() < pause {
+                return;
             }
-        };
-        if self.take_turn(pause) {
-            tracing::info!("the witness is starting an election because no other member can lead");
-            let _ = self.raft.trigger().elect(true).await;
+            heard.campaigned = Instant::now();
         }
-    }
-
-    /// Whether the last attempt was `pause` ago. Notes a new one if so.
-    fn take_turn(&self, pause: Duration) -> bool {
-        let mut heard = self.heard.lock();
-        let due = heard.tried.elapsed() >= pause;
-        if due {
-            heard.tried = Instant::now();
-        }
-        due
+        tracing::info!("the witness is starting an election because no other member can lead");
+        let _ = self.raft.trigger().elect(true).await;
     }
 }

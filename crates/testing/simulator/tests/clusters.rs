@@ -70,6 +70,25 @@ fn roles_leave_a_node_that_alone_loses_the_san() {
     survives(Outage::Owner);
 }
 
+fn witness_ahead(plan: &mut Plan) {
+    (plan.nodes, plan.odds) = (2, Odds::default());
+    plan.outage = Some(Outage::WitnessAhead);
+}
+
+#[test]
+fn an_address_moves_within_one_lease_when_the_witness_is_ahead() {
+    for seed in 0..6 {
+        let mut plan = Plan::new(seed);
+        witness_ahead(&mut plan);
+        assert_eq!(run(plan, Mode::Off).found, None, "seed {seed}");
+    }
+}
+
+#[test]
+fn leases_that_only_the_witness_knows() {
+    missed(Flaw::IgnoresWitness, witness_ahead, "TWICE");
+}
+
 fn missed(flaw: Flaw, change: impl Fn(&mut Plan), wanted: &str) {
     let mut others = Vec::new();
     for seed in 0..SEEDS {

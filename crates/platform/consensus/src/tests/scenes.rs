@@ -180,6 +180,27 @@ fn a_witness_passes_on_what_only_it_has() {
     });
 }
 
+/// However long the node was cut off from the leader, the detour adds less than a heartbeat to the longest election.
+#[test]
+fn a_witness_that_is_ahead_does_not_delay_the_election() {
+    for seed in 0..12 {
+        simulate(seed, async move {
+            let mut cluster = Cluster::new(3, true).await;
+            let leader = cluster.wait_for_leader().await;
+            let other = 1 - leader;
+            let ids = [leader, other].map(|host| cluster.hosts[host].id);
+            cluster.network.isolate(ids[1], &ids);
+            assert_eq!(cluster.write(leader, 9).await, Seen::Written(0));
+            sleep(Duration::from_millis(500 * seed)).await;
+            cluster.kill(leader, true).await;
+            let lost = Instant::now();
+            within("the node leads", || cluster.leader() == Some(other)).await;
+            let bound = timing().silence + timing().election.1 + timing().heartbeat;
+            assert!(lost.elapsed() < bound, "seed {seed}: {:?}", lost.elapsed());
+        });
+    }
+}
+
 #[test]
 fn leadership_is_handed_over_in_a_moment() {
     simulate(7, async {

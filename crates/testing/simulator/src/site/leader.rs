@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::model::Wait;
-use cluster::{Command, Contact, Seen, Signs, State, Step, Timing, plan, step};
+use cluster::{Command, Contact, Seen, Signs, State, Step, Timing, last_leading_node, plan, step};
 use consensus::{Member, VoterId};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -30,7 +30,7 @@ pub(super) async fn run(site: Arc<Site>, own: usize, service: Service) {
             lead(&site, own, &service, term, since).await;
             service.ears.lock().be_deaf_to(BTreeSet::new());
         }
-        before = state.leader.or(before);
+        before = last_leading_node(before, state.leader, &service.voter.members());
         let _ = watch.changed().await;
     }
 }
@@ -70,14 +70,13 @@ async fn last_word(
         return elected;
     };
     let mut last = service.ears.lock().last(&lost);
-    let others = 0..site.machines.len();
+    let others = match site.plan.flaw {
+        Some(Flaw::IgnoresWitness) => 0..site.plan.nodes,
+        _ => 0..site.machines.len(),
+    };
     for other in others.filter(|other| *other != own && *other != lost) {
-        let asked = site.ask_heard_of(own, other, lost);
-        let Ok(Some((at, heard))) = timeout(Timing::of(PACE).silence / 2, asked).await else {
-            return elected;
-        };
-        // In an earlier term it would still follow that one.
-        if at < term || heard.is_none() {
+        let heard = site.last_contact(own, other, lost, term).await;
+        if heard.is_none() {
             return elected;
         }
         last = last.max(heard);
@@ -89,6 +88,27 @@ async fn last_word(
 }
 
 impl Site {
+    /// When the host `to` last answered the host `lost`, once it has reached `term`.
+    async fn last_contact(
+        &self,
+        from: usize,
+        to: usize,
+        lost: usize,
+        term: u64,
+    ) -> Option<Instant> {
+        let timing = Timing::of(PACE);
+        let end = now() + timing.beat;
+        while now() < end {
+            let asked = timeout(timing.silence / 2, self.ask_heard_of(from, to, lost));
+            let (at, heard) = asked.await.ok()??;
+            if at >= term {
+                return heard;
+            }
+            sleep(timing.beat / 10).await;
+        }
+        None
+    }
+
     /// The term in which a host is, and when it heard another one last.
     async fn ask_heard_of(
         &self,

@@ -65,6 +65,7 @@ mod outage;
 pub mod replacement;
 mod runner;
 mod wires;
+mod witness_ahead;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,6 +109,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 pub enum Flaw {
     /// The next owner of an address does not wait until a lost one has let go of it.
     WaitsForNobody,
+    /// A new leader does not ask the witness when it last heard the previous leader.
+    IgnoresWitness,
     /// What a leader has decided is carried out by the next one.
     PlansForOthers,
     /// A node renews its lease without asking a quorum.
@@ -141,7 +144,7 @@ pub struct Plan {
     pub travels: u64,
     /// A rule that is left out.
     pub flaw: Option<Flaw>,
-    /// An outage of the SAN that takes the place of the random faults.
+    /// An outage that takes the place of the random faults.
     pub outage: Option<Outage>,
 }
 

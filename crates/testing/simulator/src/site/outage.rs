@@ -1,4 +1,4 @@
-//! Directed runs in which the SAN is unreachable for all nodes, or for one.
+//! Directed runs in which the SAN is unreachable for all nodes or for one, or the leader is lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,18 +15,23 @@ const OUTAGE: Duration = Duration::from_secs(180);
 /// Roles leave a node that alone has lost the SAN within this time.
 const FAILOVER: Duration = Duration::from_secs(20);
 
-/// Which nodes lose the SAN.
+/// What is lost.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Outage {
-    /// All nodes: every role must continue where it is.
+    /// The SAN, for all nodes: every role must continue where it is.
     All,
-    /// The node of the virtual machine: the machine must fail over.
+    /// The SAN, for the node of the virtual machine: the machine must fail over.
     Owner,
+    /// The leader, when only the witness has its last commit: its address must move within one lease.
+    WitnessAhead,
 }
 
 impl Site {
     pub(super) async fn outage(&self, outage: Outage) -> Result<(), String> {
         self.until(WELL_WITHIN, || self.unwell()).await?;
+        if outage == Outage::WitnessAhead {
+            return self.lose_leader_behind_witness().await;
+        }
         let (before, starts) = (self.placements(), self.tally.lock().started);
         let owner = before.get(GUEST).map(|(node, _)| host_of(*node));
         let affected = |host: &usize| outage == Outage::All || Some(*host) == owner;
@@ -66,7 +71,7 @@ impl Site {
     }
 
     /// Waits until nothing is `missing`.
-    async fn until(
+    pub(super) async fn until(
         &self,
         bound: Duration,
         missing: impl Fn() -> Option<String>,
