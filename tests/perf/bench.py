@@ -30,6 +30,7 @@ from perf import (  # noqa: E402
     branch_latency,
     branch_proxy,
     ceph_gateways,
+    failover,
     file_shares,
     hashing,
     hosted_cache,
@@ -94,7 +95,7 @@ def whole_san(options: argparse.Namespace) -> dict[str, Measuring]:
 
 def summary(options: argparse.Namespace) -> dict[str, Measuring]:
     """The main figures of all systems."""
-    whole = {"nbd": vm_disks.measure, "latency": branch_latency.measure}
+    whole = {"nbd": vm_disks.measure, "latency": branch_latency.measure, "failover": failover.measure}
     return _select(options, ["goals", "durable", "digests", "idle"], whole)
 
 
