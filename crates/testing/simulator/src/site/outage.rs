@@ -28,10 +28,10 @@ pub enum Outage {
 
 impl Site {
     pub(super) async fn outage(&self, outage: Outage) -> Result<(), String> {
-        self.until(WELL_WITHIN, || self.unwell()).await?;
         if outage == Outage::WitnessAhead {
             return self.lose_leader_behind_witness().await;
         }
+        self.until(WELL_WITHIN, || self.unwell()).await?;
         let (before, starts) = (self.placements(), self.tally.lock().started);
         let owner = before.get(GUEST).map(|(node, _)| host_of(*node));
         let affected = |host: &usize| outage == Outage::All || Some(*host) == owner;

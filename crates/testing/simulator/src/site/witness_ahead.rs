@@ -20,6 +20,8 @@ const APART_MAX: u64 = 6000;
 impl Site {
     /// The leader is cut off instead of switched off, so that a wait that is too short shows as a duplicate address.
     pub(super) async fn lose_leader_behind_witness(&self) -> Result<(), String> {
+        self.disks.heal();
+        self.until(WELL_WITHIN, || self.unwell()).await?;
         let (nodes, witness) = (0..self.plan.nodes, self.plan.nodes);
         let leading = nodes.clone().find_map(|host| {
             let voter = self.machines[host].service()?.voter;
