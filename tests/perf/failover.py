@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import tempfile
 from pathlib import Path
 
 from cluster.failovers import AHEAD, FOLLOWER, LEADER, quantile, under_load
@@ -24,15 +25,15 @@ _TEXT = (
 )
 
 
-def measure(directory: Path, _charts: Path, rounds: int) -> Section:
+def measure(_directory: Path, _charts: Path, rounds: int) -> Section:
     """Cuts the owner's power ten times in each round, for each heartbeat timeout."""
     measures = {step: Measure(f"{step} answers", "s", 2, more=False, swings=True) for step in ("address", "role")}
     section = Section("Failover", _TEXT, measures, OURS)
     for sensitivity, goal in _GOALS.items():
         times: dict[str, list[float]] = {kind: [] for kind in _ROUND}
-        place = directory / sensitivity
-        place.mkdir()
         with contextlib.ExitStack() as cleanup:
+            # Not below /var: each host has an overlay there, which would hide its API socket.
+            place = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="sanctum-failover-", dir="/tmp")))
             context = Context(SanctumServer(place, programs.directory()), place, cleanup)
             pair, notes = cleanup.enter_context(under_load(context, sensitivity))
             for kind in _ROUND * rounds:
