@@ -1,4 +1,4 @@
-"""Snapshots: the write pause, the time for a large image, and the cost of changed-block tracking."""
+"""Snapshots: the write pause, the write latency during a fill, the time for a large image, and the cost of changed-block tracking."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from harness import ports, programs
+from harness import ports, programs, wait
 from harness.model import MIB, Device, Lun, More, Target
 from harness.runner import Context
 from harness.sanctum import SanctumServer
 from harness.server import NoServer
 from perf.report import OURS, Measure, Promise, Section, in_turn, on_cores, random_file
-from perf.san.load import Load, Place, run
+from perf.san.load import Load, Place, during, run
 from perf.san.servers import CACHE_LIMIT
 from perf.throughput import qemu_iops
 from snapshots.site import Site
@@ -27,6 +27,11 @@ _LARGE = 100 << 30
 _WRITES = Load(write=True)
 #: Runs per round and image. Consecutive runs differ by 15 % or more, so it takes dozens to resolve 5 %.
 _RUNS = 8
+#: Seconds of load before a latency is measured, and seconds for which it is measured where no snapshot fills.
+_WARM_UP, _WINDOW = 0.5, 2
+_FILL_SECONDS_MAX = 120
+_NO_SNAPSHOT, _COMPLETE = "no snapshot", "complete snapshot"
+_run = partial(subprocess.run, check=True, timeout=60)
 _UNTRACKED, _PREVIOUS = "without tracking", "previous release"
 
 
@@ -52,8 +57,8 @@ def _pause(section: Section, site: Site, kind: str, rounds: int) -> None:
             while not load.done() and not site.run("session", "list"):
                 pass
             [snapshot] = site.run("snapshot", "create", "busy", "one")
-            p99 = load.result()[0]["p99"]
-            section.add(f"{kind}, under load", OURS, pause=snapshot["pause_micros"] / 1000, p99=p99 / 1000)
+            load.result()
+            section.add(f"{kind}, under load", OURS, pause=snapshot["pause_micros"] / 1000)
             site.run("snapshot", "delete", "busy", "one")
 
 
@@ -85,7 +90,6 @@ def measure(directory: Path, _charts: Path, rounds: int) -> Section:
     )
     measures = {
         "pause": Measure("write pause", "ms", 1, more=False),
-        "p99": Measure("write latency, 99th percentile", "ms", 1, more=False),
         "snapshot": Measure("snapshot", "s", 2, more=False),
         "clone": Measure("clone", "s", 2, more=False),
     }
@@ -99,6 +103,88 @@ def measure(directory: Path, _charts: Path, rounds: int) -> Section:
             if spread := section.spread(case, OURS, key):
                 what = f"Snapshots, {case}: longest {measures[key].name}, {measures[key].unit}"
                 section.promises.append(Promise(what, spread.most, limit, at_least=False))
+    return section
+
+
+class _Fill:
+    """One image that writes after earlier snapshots have fragmented, and its write latency in three states."""
+
+    def __init__(self, section: Section, site: Site, kind: str) -> None:
+        self.section, self.site, self.kind = section, site, kind
+        self.place = filled(site.server, Device("busy", _SIZE, path=site.images / "busy.img"))
+        site.run("snapshot", "create", "busy", "one")
+        # As many writes as the image has blocks leave over 100 extents in each MiB.
+        written = 0.0
+        while written < _SIZE / _WRITES.bytes:
+            written += run(_WRITES, self.place, 1, False)[0]["iops"]
+        self.delete()
+
+    def delete(self) -> None:
+        self.site.run("snapshot", "delete", "busy", "one")
+        if self.kind == "xfs":
+            # XFS would continue to copy on write, into the blocks that it has preallocated.
+            _run(["xfs_spaceman", "-c", "prealloc -s", self.site.images])
+        # Unlike a sync, a freeze waits until XFS has freed the blocks of the deleted file.
+        for action in ("--freeze", "--unfreeze"):
+            _run(["fsfreeze", action, self.site.images])
+
+    def add(self, who: str, figures: dict[str, float], **more: float) -> None:
+        latencies = {key: figures[key] / 1000 for key in ("p50", "p99", "p999", "longest")}
+        self.section.add(self.kind, who, **latencies, iops=figures["iops"], seconds=figures["seconds"], **more)
+
+    def steady(self, who: str) -> None:
+        # The sleeps are the durations of the load.
+        self.add(who, during(_WRITES, self.place, partial(time.sleep, _WARM_UP), partial(time.sleep, _WINDOW)))
+
+    def filling(self) -> None:
+        """Measures while the unfinished file exists: from just before the cut until the snapshot is durable."""
+
+        def is_filling() -> bool:
+            return any(self.site.images.glob("*.snapshots/*.raw.partial"))
+
+        with ThreadPoolExecutor() as pool:
+            creations = []
+
+            def begin() -> None:
+                time.sleep(_WARM_UP)
+                creations.append(pool.submit(self.site.run, "snapshot", "create", "busy", "one"))
+                wait.until("the snapshot fills", is_filling, 30, 0.005)
+
+            def end() -> None:
+                wait.until("the snapshot is filled", lambda: not is_filling(), _FILL_SECONDS_MAX, 0.01)
+
+            figures = during(_WRITES, self.place, begin, end)
+            [snapshot] = creations[0].result()
+        self.add(OURS, figures, extents=snapshot["extents"] * MIB / _SIZE)
+        self.delete()
+
+    def complete(self) -> None:
+        self.site.run("snapshot", "create", "busy", "one")
+        self.steady(_COMPLETE)
+        self.delete()
+
+
+def measure_fill(directory: Path, _charts: Path, rounds: int) -> Section:
+    """The write latency while a later snapshot fills, beside the same image with no snapshot and with a complete one."""
+    text = (
+        "4 KiB random writes at depth 32 with direct I/O, on loop devices. Writes after an earlier snapshot have fragmented "
+        f"the image of {_SIZE // MIB} MiB. Only the writes during the fill count. The rows `{_COMPLETE}` show the cost of "
+        "the file system's copy-on-write alone."
+    )
+    names = {"p50": "median latency", "p99": "99th percentile", "p999": "99.9th percentile", "longest": "longest write"}
+    measures = {key: Measure(name, "ms", 2, more=False) for key, name in names.items()}
+    measures |= {"iops": Measure("rate", "IOPS"), "seconds": Measure("duration", "s", 1, more=False)}
+    measures["extents"] = Measure("extents of the snapshot", "per MiB", more=False)
+    section = Section("Writes while a snapshot fills", text, measures, _NO_SNAPSHOT)
+    for kind in ("xfs", "btrfs"):
+        with _site(directory, kind) as site:
+            fill = _Fill(section, site, kind)
+            in_turn(rounds, [partial(fill.steady, _NO_SNAPSHOT), fill.filling, fill.complete])
+        for beside in (_NO_SNAPSHOT, _COMPLETE):
+            ratio = section.ratio(kind, "p99", beside=beside)
+            assert ratio is not None
+            what = f"{section.title}, {kind}: 99th percentile, filling / {beside}"
+            section.promises.append(Promise(what, ratio, 2.5, at_least=False))
     return section
 
 

@@ -11,6 +11,7 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,8 @@ from perf.report import on_cores
 LOADGEN, ISCSI_PERF = "loadgen", "iscsi-perf"
 #: Longer than any client needs beyond its time.
 _PATIENCE = 60.0
+#: Longest run of `during`.
+_DURING_SECONDS_MAX = 300
 #: Of the flags of a process: a thread of the kernel.
 _KERNEL_THREAD = 0x00200000
 
@@ -230,6 +233,24 @@ def run(load: Load | None, place: Place, seconds: int, pinned: bool) -> tuple[di
     if even is not None:
         figures["even"] = even
     return figures, {name: used / spent for name, used in kernel.items()} if spent else {}
+
+
+def during(load: Load, place: Place, begin: Callable[[], object], end: Callable[[], object]) -> dict[str, float]:
+    """Runs a load around both functions, and measures it from the return of `begin` to the return of `end`."""
+    command = [*words(load, place, _DURING_SECONDS_MAX), "--until-eof"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:
+        assert client.stdin is not None
+        try:
+            begin()
+            print(file=client.stdin, flush=True)
+            end()
+            text, _ = client.communicate(timeout=_PATIENCE)
+        finally:
+            client.kill()
+    if client.returncode != 0:
+        raise LoadFailed(f"the load generator failed with exit status {client.returncode}")
+    figures = json.loads(text)
+    return told(load, text, 0, 0)[1] | {"seconds": figures["seconds"], "longest": figures["max_us"]}
 
 
 def counted(text: str) -> int | None:

@@ -160,6 +160,7 @@ impl Options {
 #[derive(Debug, Default)]
 pub struct Watch {
     stop: AtomicBool,
+    restart: AtomicBool,
     answered: AtomicU64,
     micros: AtomicU64,
 }
@@ -168,6 +169,11 @@ impl Watch {
     /// Ends the run early; what was measured until then is told.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
+    }
+
+    /// Discards the measurements so far and starts the run's time again. The load continues.
+    pub fn restart(&self) {
+        self.restart.store(true, Ordering::Relaxed);
     }
 
     /// Whether somebody wants it to end.

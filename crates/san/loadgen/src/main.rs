@@ -153,6 +153,9 @@ struct Bench {
     /// Use sequential instead of random I/O
     #[arg(long)]
     sequential: bool,
+    /// Restart the measurement at each line of standard input, and stop early when it is closed
+    #[arg(long)]
+    until_eof: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -279,7 +282,16 @@ fn run_bench(asked: &Bench) -> Result<String> {
             _ => bench::Durability::CacheMode,
         },
     };
-    let figures = bench::run(&options, &bench::Watch::default())?;
+    let watch = Arc::new(bench::Watch::default());
+    if asked.until_eof {
+        let watch = Arc::clone(&watch);
+        std::thread::spawn(move || {
+            let lines = std::io::stdin().lines().map_while(Result::ok);
+            lines.for_each(|_| watch.restart());
+            watch.stop();
+        });
+    }
+    let figures = bench::run(&options, &watch)?;
     Ok(match asked.output {
         Output::Table => figures.to_string(),
         Output::Json => serde_json::to_string_pretty(&figures)?,

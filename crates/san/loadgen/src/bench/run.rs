@@ -1,6 +1,7 @@
 //! The loop that measures.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
@@ -42,6 +43,11 @@ pub fn run(options: &Options, watch: &Watch) -> Result<Figures, BenchError> {
             }
         }
         bench.listen(&mut reactor, options, now)?;
+        if start.is_some() && watch.restart.swap(false, Ordering::Relaxed) {
+            bench.latencies.reset();
+            (bench.answered, bench.issued) = (0, 0);
+            start = Some((now, Clocks::now()));
+        }
         match start {
             None if bench.is_calm() => start = Some((now, Clocks::now())),
             None if watch.is_stopped() => {
