@@ -46,6 +46,9 @@ impl Constants {
     /// A value with its unit as a person writes it; its expression where that is beyond us.
     pub(super) fn value(&self, constant: &Constant) -> String {
         match self.worth(&constant.of, &constant.expression) {
+            Some(Value::Time(time)) if time.subsec_micros() % 1000 != 0 => {
+                format!("{} µs", time.as_micros())
+            }
             Some(Value::Time(time)) if time.subsec_millis() == 0 => {
                 format!("{} s", time.as_secs())
             }
@@ -71,6 +74,7 @@ impl Constants {
         let time = match unit {
             "mins" => Duration::from_secs(number.checked_mul(60)?),
             "secs" => Duration::from_secs(number),
+            "micros" => Duration::from_micros(number),
             "millis" => Duration::from_millis(number),
             _ => return None,
         };

@@ -25,11 +25,23 @@ pub const CATALOGUE_BYTES_MAX: usize = 2 << 20;
 pub const SNAPSHOT_STEP_TIME: Duration = Duration::from_millis(5);
 /// Pieces of 1 MiB in one such call.
 pub const SNAPSHOT_STEP_PIECES_MAX: u64 = 16;
+/// Target CPU time of one reflink call while the device takes writes. A rest as long as the call follows.
+pub const SNAPSHOT_BUSY_STEP_TIME: Duration = Duration::from_micros(500);
+/// Longest such rest.
+pub const SNAPSHOT_REST_MAX: Duration = Duration::from_millis(100);
+/// Time after a write for which a snapshot fills with short calls and rests.
+pub const SNAPSHOT_BUSY_TIME: Duration = Duration::from_secs(1);
+/// Bytes of the longest change whose old data goes to the undo log of a reflink snapshot. A longer one waits for its whole pieces.
+pub const SNAPSHOT_UNDO_CHANGE_MAX: u64 = 256 << 10;
+/// Blocks of 4 KiB in that log. Each takes about 25 bytes of memory. Further changes wait for their whole pieces.
+pub const SNAPSHOT_UNDO_BLOCKS_MAX: u64 = 1 << 20;
+/// Time after which an idle thread that saves old data ends.
+pub const SNAPSHOT_THREAD_IDLE_TIME: Duration = Duration::from_millis(100);
 /// Threads per device that save old data for waiting writes.
 pub const SNAPSHOT_THREADS_MAX: usize = 4;
 /// Longest time that a write waits for its old data to be saved. Then the snapshot fails and the write continues.
 pub const SNAPSHOT_WRITE_WAIT_MAX: Duration = Duration::from_secs(15);
-/// Free bytes that a copied or temporary snapshot leaves for writes. Below this, the snapshot fails.
+/// Free bytes that a snapshot leaves for writes when it copies data. Below this, the snapshot fails.
 pub const SNAPSHOT_COPY_FREE_MIN: u64 = 32 << 20;
 /// Checkpoints of changed-block tracking per device. Beyond this, the oldest one that is not the base of a backup is deleted.
 pub const CHECKPOINTS_MAX: usize = 128;

@@ -2,15 +2,18 @@
 //!
 //! 1. [`Group::begin`] records "filling" and creates a sparse file for each device.
 //! 2. [`Group::cut`] runs while the units are quiesced. From then on, a change to a 1 MiB piece waits
-//!    until that piece is saved, by reflink or by copying.
-//! 3. [`Group::finish`] saves the other pieces, syncs and renames the files, and records "complete".
+//!    until that piece is saved, by reflink or by copying. With reflinks, a small change only waits until
+//!    its old blocks are in the undo log.
+//! 3. [`Group::finish`] saves the other pieces, applies the undo log, syncs and renames the files, and
+//!    records "complete".
 //!
 //! The files hold the stored bytes, below encryption. A [`Temporary`] snapshot omits the catalogue and
 //! step 3, and reads unchanged pieces from the device.
 //!
 //! # Invariants
 //!
-//! - A piece that is not saved has not changed since the cut, or the snapshot has failed.
+//! - A piece that is not saved has not changed since the cut, except for its blocks in the undo log, or
+//!   the snapshot has failed.
 //! - A failure to save a piece fails the snapshot, never the change.
 //! - A file has its final name only when its contents are complete and durable.
 //! - All files of a group have their final names before the first member records "complete". After a
@@ -24,11 +27,13 @@ mod catalogue;
 mod create;
 mod error;
 mod layer;
+mod pace;
 pub mod rbd;
 mod reader;
 mod rollback;
 mod snapshots;
 mod transfer;
+mod undo;
 
 pub use catalogue::{Catalogue, CatalogueStore};
 pub use create::{Group, New, settle_groups};

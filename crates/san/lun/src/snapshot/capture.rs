@@ -1,10 +1,9 @@
 //! The contents of a device at a cut, while they are being saved piece by piece.
 
+use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
-use std::{io, thread};
 
 use disk::Extent;
 use disk::folder::{File, Folder};
@@ -12,8 +11,15 @@ use parking_lot::{Condvar, Mutex};
 use san_config::snapshot::SnapshotMethod;
 
 use super::error::{Error, ErrorKind};
+use super::pace::Pace;
 use super::transfer::{self, PIECE_BYTES};
-use crate::limits::{SNAPSHOT_COPY_FREE_MIN, SNAPSHOT_STEP_PIECES_MAX, SNAPSHOT_STEP_TIME};
+use super::undo::UndoLog;
+use crate::limits::SNAPSHOT_COPY_FREE_MIN;
+
+/// Bytes of a step that count as one block of the undo log, because both take about the same time.
+const STEP_BYTES_PER_BLOCK: u64 = 64 << 10;
+
+const SAVE_FAILED: &str = "cannot save the device's data";
 
 /// One bit for each piece.
 #[derive(Debug)]
@@ -49,6 +55,10 @@ pub(super) struct Capture {
     /// Pieces that may change on the device: they are in `file`, or released.
     saved: Pieces,
     released: Pieces,
+    /// Present with reflinks. Its blocks may also change on the device.
+    undo: Option<UndoLog>,
+    /// Set by each change, and cleared by the filler.
+    changed: AtomicBool,
     /// Pieces that a thread is saving.
     claimed: Mutex<Vec<Range<u64>>>,
     claim_ended: Condvar,
@@ -66,6 +76,12 @@ impl Capture {
         size: u64,
         method: SnapshotMethod,
     ) -> io::Result<Arc<Self>> {
+        let mut undo = None;
+        if method == SnapshotMethod::Reflink {
+            // The log borrows the name, so that a crash or failure leaves no other file to clean up.
+            undo = Some(UndoLog::new(folder.create(name, image.as_ref())?, size));
+            folder.remove(name)?;
+        }
         let file = folder.create(name, image.as_ref())?;
         file.set_len(size)?;
         Ok(Arc::new(Self {
@@ -76,6 +92,8 @@ impl Capture {
             method,
             saved: Pieces::new(size),
             released: Pieces::new(size),
+            undo,
+            changed: AtomicBool::new(false),
             claimed: Mutex::default(),
             claim_ended: Condvar::new(),
             hole: Mutex::default(),
@@ -94,9 +112,18 @@ impl Capture {
         self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
-    fn pieces(&self, extent: Extent) -> Range<u64> {
+    fn range(&self, extent: Extent) -> Range<u64> {
         let end = extent.offset.saturating_add(extent.len).min(self.size);
-        extent.offset / PIECE_BYTES..end.div_ceil(PIECE_BYTES)
+        extent.offset.min(end)..end
+    }
+
+    fn is_saved(&self, offset: u64) -> bool {
+        self.saved.has(offset / PIECE_BYTES)
+    }
+
+    fn may_change(&self, bytes: Range<u64>) -> bool {
+        let is_logged = |part| self.undo.as_ref().is_some_and(|undo| undo.has(&part));
+        transfer::split(bytes, PIECE_BYTES).all(|part| self.is_saved(part.start) || is_logged(part))
     }
 
     fn bytes(&self, pieces: &Range<u64>) -> Range<u64> {
@@ -105,48 +132,75 @@ impl Capture {
 
     /// Whether a change must wait for [`Self::preserve`].
     pub(super) fn needs(&self, extents: &[Extent]) -> bool {
-        let mut pieces = extents.iter().flat_map(|extent| self.pieces(*extent));
-        self.failure.get().is_none() && pieces.any(|piece| !self.saved.has(piece))
+        self.changed.store(true, Ordering::Relaxed);
+        let may_change = |extent: &Extent| self.may_change(self.range(*extent));
+        self.failure.get().is_none() && !extents.iter().all(may_change)
     }
 
-    /// Saves the pieces that a change touches, or fails the snapshot. Blocks.
+    /// Saves the old data of a change, or fails the snapshot. Blocks.
     pub(super) fn preserve(&self, extents: &[Extent]) {
-        let save = |extent: &Extent| self.save(self.pieces(*extent), &|_| true);
+        let save = |extent: &Extent| self.preserve_range(self.range(*extent));
         if let Err(error) = extents.iter().try_for_each(save) {
             self.fail(error);
         }
     }
 
-    /// Saves all pieces. `progress` receives the bytes done. Blocks.
-    pub(super) fn fill(&self, progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
-        self.save(0..self.size.div_ceil(PIECE_BYTES), progress)
+    fn preserve_range(&self, bytes: Range<u64>) -> Result<(), Error> {
+        self.check()?;
+        if self.may_change(bytes.clone()) {
+            return Ok(());
+        }
+        if let Some(undo) = &self.undo {
+            let (image, folder) = (self.image.as_ref(), self.folder.as_ref());
+            let logged = undo.add(image, folder, &bytes, |offset| self.is_saved(offset));
+            if logged.map_err(|error| Error::from(error).context(SAVE_FAILED))? {
+                return Ok(());
+            }
+        }
+        let pieces = bytes.start / PIECE_BYTES..bytes.end.div_ceil(PIECE_BYTES);
+        self.save(pieces, &mut Pace::new(None), &|_| true)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "measures system calls")]
-    fn save(&self, mut pieces: Range<u64>, progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
-        let mut step = 1;
-        while let Some(run) = self.claim(&pieces, step) {
-            let started = Instant::now();
-            match self.save_run(&run) {
+    /// Saves all pieces. `progress` receives the bytes done. Blocks.
+    pub(super) fn fill(&self, progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
+        let mut pace = Pace::new(self.undo.as_ref().map(|_| &self.changed));
+        self.save(0..self.size.div_ceil(PIECE_BYTES), &mut pace, progress)?;
+        let Some(undo) = &self.undo else {
+            return Ok(());
+        };
+        // Every piece is saved, so the log has all blocks that changed before their reflink.
+        let mut next = undo.apply(self.file.as_ref(), 0)?;
+        while next.is_some() {
+            self.check()?;
+            self.check_space()?;
+            let count = pace.step / STEP_BYTES_PER_BLOCK;
+            let apply = |next: Option<u64>, _| {
+                next.map_or(Ok(None), |offset| undo.apply(self.file.as_ref(), offset))
+            };
+            next = pace.run(|| (0..count).try_fold(next, apply))?;
+            transfer::proceed(progress(self.size))?;
+        }
+        self.check()
+    }
+
+    fn save(
+        &self,
+        mut pieces: Range<u64>,
+        pace: &mut Pace<'_>,
+        progress: &dyn Fn(u64) -> bool,
+    ) -> Result<(), Error> {
+        while let Some(run) = self.claim(&pieces, pace.step.div_ceil(PIECE_BYTES)) {
+            match self.save_run(&run, pace) {
                 Ok(()) => run.clone().for_each(|piece| self.saved.add(piece)),
                 Err(error) => {
-                    self.fail(error.context("cannot save the device's data"));
+                    self.fail(error.context(SAVE_FAILED));
                     // Writes to the device may need the space.
                     let _ = self.file.set_len(0);
                 }
             }
             self.unclaim(&run);
-            // A reflink blocks all I/O on the image, so each call must be short.
-            step = match started.elapsed() {
-                time if time > SNAPSHOT_STEP_TIME => 1,
-                time if time > SNAPSHOT_STEP_TIME / 2 => step,
-                _ => SNAPSHOT_STEP_PIECES_MAX.min(step * 2),
-            };
             pieces.start = run.end;
             transfer::proceed(progress(self.bytes(&run).end))?;
-            if !pieces.is_empty() && started.elapsed() > SNAPSHOT_STEP_TIME / 8 {
-                thread::yield_now();
-            }
         }
         self.check()
     }
@@ -177,8 +231,8 @@ impl Capture {
     }
 
     /// Saves claimed pieces. If they are in a hole, the rest of the hole also counts as saved: an unsaved
-    /// piece has not changed since the cut, so it was a hole then.
-    fn save_run(&self, run: &Range<u64>) -> Result<(), Error> {
+    /// piece has not changed since the cut, so it was a hole then. The undo log has the exceptions.
+    fn save_run(&self, run: &Range<u64>, pace: &mut Pace<'_>) -> Result<(), Error> {
         let (image, bytes) = (self.image.as_ref(), self.bytes(run));
         let data = transfer::next_data(image, &(bytes.start..self.size))?;
         if data >= bytes.end {
@@ -191,14 +245,25 @@ impl Capture {
             hole.for_each(|piece| self.saved.add(piece));
             return Ok(());
         }
-        if self.method == SnapshotMethod::Copy && self.folder.free()? < SNAPSHOT_COPY_FREE_MIN {
+        if self.method == SnapshotMethod::Copy {
+            self.check_space()?;
+        }
+        let mut done = data - data % PIECE_BYTES;
+        while done < bytes.end {
+            let part = done..bytes.end.min(done + pace.step);
+            done = part.end;
+            pace.run(|| transfer::fill(self.method, image, self.file.as_ref(), part))?;
+        }
+        Ok(())
+    }
+
+    fn check_space(&self) -> Result<(), Error> {
+        if self.folder.free()? < SNAPSHOT_COPY_FREE_MIN {
             let path = self.folder.path().display();
             let minimum = SNAPSHOT_COPY_FREE_MIN >> 20;
             let reason = format!("no space left in {path}: a copy must leave {minimum} MiB free");
             return Err(ErrorKind::NoSpace.because(reason));
         }
-        let rest = data - data % PIECE_BYTES..bytes.end;
-        transfer::fill(self.method, image, self.file.as_ref(), rest)?;
         Ok(())
     }
 

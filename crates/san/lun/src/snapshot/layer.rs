@@ -6,13 +6,13 @@ use std::thread;
 
 use arc_swap::ArcSwap;
 use disk::{Disk, DiskError, Execution, Extent, Reply, Request};
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use ring::Io;
 use tokio::sync::oneshot;
 
 use super::capture::Capture;
 use super::error::{Error, ErrorKind};
-use crate::limits::{SNAPSHOT_THREADS_MAX, SNAPSHOT_WRITE_WAIT_MAX};
+use crate::limits::{SNAPSHOT_THREAD_IDLE_TIME, SNAPSHOT_THREADS_MAX, SNAPSHOT_WRITE_WAIT_MAX};
 use crate::stack::Layer;
 
 /// Name of the snapshot layer.
@@ -23,6 +23,7 @@ pub const LAYER: &str = "snapshot";
 pub(super) struct Captures {
     active: Arc<ArcSwap<Vec<Arc<Capture>>>>,
     queue: Arc<Mutex<Queue>>,
+    queued: Arc<Condvar>,
 }
 
 /// Changes that wait for a thread. The unit's gate limits their number.
@@ -93,7 +94,7 @@ impl Captures {
     fn enqueue(&self, extents: Vec<Extent>) -> oneshot::Receiver<()> {
         let (done, receiver) = oneshot::channel();
         let mut queue = self.queue.lock();
-        if queue.threads < SNAPSHOT_THREADS_MAX {
+        if !self.queued.notify_one() && queue.threads < SNAPSHOT_THREADS_MAX {
             let (this, builder) = (self.clone(), thread::Builder::new());
             let thread = builder
                 .name("snapshot".to_owned())
@@ -110,6 +111,9 @@ impl Captures {
     fn work(&self) {
         loop {
             let mut queue = self.queue.lock();
+            let is_idle = |queue: &mut Queue| queue.waiting.is_empty();
+            self.queued
+                .wait_while_for(&mut queue, is_idle, SNAPSHOT_THREAD_IDLE_TIME);
             let Some((extents, _done)) = queue.waiting.pop_front() else {
                 queue.threads -= 1;
                 return;

@@ -11,7 +11,7 @@ use super::error::{Error, ErrorKind};
 /// The unit in which data is saved before a change, in bytes.
 pub const PIECE_BYTES: u64 = 1 << 20;
 /// A multiple of every file system's block size. Reflinks and holes are aligned to it.
-const ALIGNMENT: usize = 64 << 10;
+pub(super) const ALIGNMENT: usize = 64 << 10;
 static ZEROS: [u8; ALIGNMENT] = [0; ALIGNMENT];
 
 /// Receives the bytes done and the total. Returning `false` cancels the operation.

@@ -1,16 +1,20 @@
 //! Single cases of snapshots, and the stored format of the catalogue.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use lun::limits::{
-    CATALOGUE_BYTES_MAX, FAILED_SNAPSHOTS_MAX, SNAPSHOT_THREADS_MAX, SNAPSHOT_WRITE_WAIT_MAX,
+    CATALOGUE_BYTES_MAX, FAILED_SNAPSHOTS_MAX, SNAPSHOT_THREADS_MAX, SNAPSHOT_UNDO_CHANGE_MAX,
+    SNAPSHOT_WRITE_WAIT_MAX,
 };
 use lun::snapshot::{Catalogue, Error, ErrorKind, Group, Image, New, Snapshots};
 use parking_lot::Mutex;
 
-use crate::host::{self, Handle, Host, MIB};
+use crate::host::{self, Handle, Host, MIB, SIZE};
+use crate::storage::{Contents, SECTOR, index};
 
 /// A device with data in its first sector.
 fn device() -> (Arc<Mutex<Host>>, Arc<Snapshots>) {
@@ -64,6 +68,68 @@ fn a_hung_snapshot_disk_fails_the_snapshot_and_not_the_writes() {
     );
     drop(hung);
     assert!(finish(group).unwrap_err().message.contains("in time"));
+}
+
+/// Writes through the snapshot layer.
+fn write(host: &Arc<Mutex<Host>>, snapshots: &Snapshots, offset: u64, bytes: &[u8]) {
+    let disk = snapshots.layers()[0].wrap(Handle::image(host, 0));
+    let reactor = host::reactor();
+    host::wait(disk.execute(&reactor.io(), host::write(offset, bytes))).unwrap();
+}
+
+/// The contents of the only snapshot file.
+fn saved(host: &Mutex<Host>) -> Contents {
+    let storage = &host.lock().storage[0];
+    let mut names = storage.names.iter();
+    let (_, inode) = names.find(|(name, _)| name.contains(".raw")).unwrap();
+    storage.inodes[*inode].cached.clone()
+}
+
+#[test]
+fn only_a_long_write_waits_for_the_reflink_of_its_piece() {
+    let (host, snapshots) = device();
+    host.lock().reflinks = true;
+    host.lock().image(0).write(&[1; 1024], MIB - SECTOR);
+    host.lock().image(0).write(&[1; 512], SIZE - SECTOR);
+    let (group, before) = (cut(&snapshots, "one"), host.lock().image(0).cached.clone());
+    // Data, a block twice, two pieces, a hole, and the short last block.
+    for offset in [0, 0, MIB - SECTOR, 9 * MIB, SIZE - 1024] {
+        write(&host, &snapshots, offset, &[2; 1024]);
+    }
+    assert!(saved(&host).sectors.is_empty());
+    let long = vec![3; index(SNAPSHOT_UNDO_CHANGE_MAX + SECTOR)];
+    write(&host, &snapshots, 0, &long);
+    assert!(!saved(&host).sectors.is_empty());
+    finish(group).unwrap();
+    assert_eq!(saved(&host), before);
+}
+
+#[test]
+fn a_fill_ends_with_the_contents_of_the_cut_while_writers_race() {
+    let (host, snapshots) = device();
+    host.lock().reflinks = true;
+    let offset = |place: u64| place / 4 * MIB + place % 4 * 2048;
+    (0..256).for_each(|place| host.lock().image(0).write(&[1; 512], offset(place)));
+    for seed in 0..10 {
+        let (group, before) = (cut(&snapshots, "one"), host.lock().image(0).cached.clone());
+        let done = AtomicBool::new(false);
+        thread::scope(|scope| {
+            for writer in 0..4 {
+                let (host, snapshots, done) = (&host, &snapshots, &done);
+                let mut rng = fastrand::Rng::with_seed(seed * 4 + writer);
+                scope.spawn(move || {
+                    while !done.load(Ordering::Relaxed) {
+                        write(host, snapshots, offset(rng.u64(..256)), &[rng.u8(..); 512]);
+                    }
+                });
+            }
+            let finished = finish(group);
+            done.store(true, Ordering::Relaxed);
+            finished.unwrap();
+        });
+        assert!(saved(&host) == before, "seed {seed}");
+        snapshots.delete("one", Timestamp::MAX).unwrap();
+    }
 }
 
 #[test]
