@@ -1,8 +1,9 @@
-"""The time that the branch cache adds for the first reader: small files, and a range of a large file without hashes."""
+"""The time that the branch cache adds for the first reader: small files, and a large file without hashes."""
 
 from __future__ import annotations
 
 import contextlib
+import http.client
 import os
 import statistics
 import tempfile
@@ -44,6 +45,7 @@ SMALL = (
     Case(f"{FILES} connections", "small", reconnects=True),
 )
 RANGE = Case("first 1 MB of 4.3 GiB", "large")
+FIRST_BYTE = Case("first byte of all 4.3 GiB", "large")
 
 
 class Bench:
@@ -85,6 +87,8 @@ class Bench:
     def download(self, case: Case, mode: str) -> float:
         """Downloads and compares the files; returns the seconds."""
         address, base = (self.site.address, "") if mode == DIRECT else (_PROXY, f"http://{self.site.address}")
+        if case is FIRST_BYTE:
+            return self.first_byte(address, f"{base}/image")
         headers = {"Range": f"bytes=0-{RANGE_BYTES - 1}"} if case is RANGE else {}
         with contextlib.closing(Connection(address, 60)) as connection:
             begin = time.monotonic()
@@ -95,6 +99,17 @@ class Bench:
                 if case.reconnects:
                     connection.close()
             return time.monotonic() - begin
+
+    def first_byte(self, address: str, url: str) -> float:
+        """Requests the whole image and compares its start; returns the seconds until the first byte of the body."""
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=60)) as connection:
+            begin = time.monotonic()
+            connection.request("GET", url)
+            with connection.getresponse() as reply, (self.published / "large/image").open("rb") as file:
+                first = reply.read(1)
+                seconds = time.monotonic() - begin
+                assert first + reply.read(RANGE_BYTES - 1) == file.read(RANGE_BYTES), f"wrong data, status {reply.status}"
+        return seconds
 
 
 def _publish(directory: Path) -> None:
@@ -122,14 +137,14 @@ def measure(directory: Path, _charts: Path, rounds: int) -> Section:
     _publish(directory / "published")
     with Site(directory, "20mbit", 100.0) as site:
         bench = Bench(site, directory / "published", section)
-        for case in (*SMALL, RANGE):
+        for case in (*SMALL, RANGE, FIRST_BYTE):
             in_turn(min(rounds, ROUNDS_MAX), [partial(bench.run, case, mode) for mode in (DIRECT, *MODES)])
     for mode in MODES:
         for case in SMALL:
             section.promise(f"{case.name}, {mode}", "time", RATIO_MAX, at_least=False)
-        row = f"{RANGE.name}, {mode}"
-        ours, direct = (section.rounds[row][who]["time"] for who in (OURS, DIRECT))
-        extra = statistics.median(one - other for one, other in zip(ours, direct, strict=True))
-        what = f"{section.title}, {row}: seconds longer than directly"
-        section.promises.append(Promise(what, extra, EXTRA_SECONDS_MAX, at_least=False))
+        for row in (f"{case.name}, {mode}" for case in (RANGE, FIRST_BYTE)):
+            ours, direct = (section.rounds[row][who]["time"] for who in (OURS, DIRECT))
+            extra = statistics.median(one - other for one, other in zip(ours, direct, strict=True))
+            what = f"{section.title}, {row}: seconds longer than directly"
+            section.promises.append(Promise(what, extra, EXTRA_SECONDS_MAX, at_least=False))
     return section

@@ -243,7 +243,9 @@ pub const ANSWERS_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const FIRST_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long a client waits for them that was told to come back.
 pub const RETURNED_TIME_MAX: Duration = Duration::from_secs(20);
-/// File size above which a short range is served without waiting for the hashes of the whole file.
+/// Requests for the hashes of a large file during one download. Each waits up to [`RETURNED_TIME_MAX`].
+pub const HASH_REQUESTS_MAX: usize = 30;
+/// File size above which a first request is served without waiting for the hashes of the whole file.
 pub const LARGE_FILE_BYTES: u64 = 64 * 1024 * 1024;
 /// A range is short if the file is at least this many times as long, and the range is within [`READ_BYTES_MAX`].
 pub const SHORT_RANGE_FACTOR: u64 = 16;

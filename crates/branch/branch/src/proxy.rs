@@ -4,7 +4,9 @@
 //! it answers with content information, the body is put together here; in all other cases its answer is passed on as
 //! it is. Whatever fails before the first byte has left leads to the content itself.
 
+mod information;
 mod share;
+mod unhashed;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +17,19 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::http::response;
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
-use peerdist::{ContentInformation, http};
+use peerdist::http;
 use percent_encoding::percent_decode_str;
 use socket2::SockRef;
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+use self::information::{Described, information_in};
 use crate::causes::with_causes;
 use crate::config::{Information, Mode};
 use crate::content::is_short_range;
@@ -39,8 +41,8 @@ use crate::limits;
 use crate::mapping::Mapping;
 use crate::origin::{OriginError, Origins, Reach};
 use crate::pac;
-use crate::source::{Pieces, Source};
-use crate::web::{Answer, BodyError, Caller, Handler, dropped, passed, pieces, text, whole};
+use crate::source::Source;
+use crate::web::{Answer, Body, BodyError, Caller, Handler, dropped, passed, pieces, text, whole};
 use crate::websocket::WebSocket;
 
 /// A program names its transfer with this header, and asks for it below [`TRANSFERS`].
@@ -306,11 +308,7 @@ impl Proxy {
         near
     }
 
-    async fn ask(
-        &self,
-        parts: &Parts,
-        body: crate::web::Body,
-    ) -> Result<Response<Incoming>, Answer> {
+    async fn ask(&self, parts: &Parts, body: Body) -> Result<Response<Incoming>, Answer> {
         let request = |body| {
             let mut request = Request::new(body);
             *request.method_mut() = parts.method.clone();
@@ -332,7 +330,7 @@ impl Proxy {
     }
 
     /// Passes a request and its answer on.
-    async fn plain(&self, parts: &Parts, body: crate::web::Body, reason: &str) -> Answer {
+    async fn plain(&self, parts: &Parts, body: Body, reason: &str) -> Answer {
         match self.ask(parts, body).await {
             Ok(answer) => self.pass(parts, answer, reason),
             Err(problem) => problem,
@@ -430,6 +428,9 @@ impl Proxy {
                 HeaderName::from_static(http::HEADER_EX),
                 &again,
             );
+            if let Some(content) = unhashed::Content::of_large(&answer) {
+                return self.pass_until_hashed(parts, asking, answer, content);
+            }
             if let Ok(second) = self.ask(&asking, whole("")).await {
                 answer = second;
             }
@@ -442,7 +443,7 @@ impl Proxy {
         if let Some(reason) = self.ledger.failed(&state) {
             return self.plain(parts, whole(""), &reason).await;
         }
-        match self.assembled(parts, answer, &codings, &settings).await {
+        match self.assembled(parts, answer, &codings).await {
             Ok(assembled) => assembled,
             Err(reason) => {
                 tracing::info!(
@@ -461,29 +462,33 @@ impl Proxy {
         parts: &Parts,
         answer: Response<Incoming>,
         codings: &str,
-        settings: &Settings,
     ) -> Result<Answer, String> {
-        let (mut head, body) = answer.into_parts();
-        let taken = match number(&head.headers, inline::OFFSET) {
-            Some(offset) => inline_information_of(body, offset).await,
-            None => information_of(body, &self.engine.memory).await,
-        };
-        let (bytes, memory, content) =
-            taken.map_err(|error| format!("cannot download the content information: {error}"))?;
-        let read =
-            boxed::spawn_blocking(move || (ContentInformation::parse(&bytes), bytes.len() as u64));
-        let (information, hashes) = read.await.map_err(|error| error.to_string())?;
-        let information = information.map_err(|error| error.to_string())?;
-        let length = length_of(&head, &information)?;
-        if length < settings.min_bytes {
-            return Err(
-                "the content is smaller than the minimum size (branch.min_bytes)".to_owned(),
-            );
-        }
+        let described = self.described(answer).await?;
+        let (mut head, information) = (described.head.clone(), &described.information);
+        let length = information.range().end - information.range().start;
         let figures = self
             .ledger
-            .note(&self.figures, &parts.uri, length, Ok(&information));
+            .note(&self.figures, &parts.uri, length, Ok(information));
         let figures = self.followed(parts, &figures);
+        let body = self.verified(parts, described, &figures).await?;
+        describe_content(&mut head.headers, codings, length);
+        Ok(Response::from_parts(head, body))
+    }
+
+    /// The described bytes, once the first of them has arrived.
+    async fn verified(
+        &self,
+        parts: &Parts,
+        described: Described,
+        figures: &Counters,
+    ) -> Result<Body, String> {
+        let Described {
+            head,
+            information,
+            hashes,
+            memory,
+            content,
+        } = described;
         figures.add(Of::Hashes, hashes);
         let source = Source {
             origins: self.origins.clone(),
@@ -515,7 +520,6 @@ impl Proxy {
         if let Some(feedback) = feedback {
             feedback(figures.read().from_server == 0);
         }
-        describe_content(&mut head.headers, codings, length);
         let all = stream::once(async { Ok(first) }).chain(bytes);
         let all = all.map(move |piece| {
             let _kept = &memory;
@@ -525,7 +529,7 @@ impl Proxy {
                 BodyError::from(error)
             })
         });
-        Ok(Response::from_parts(head, pieces(all)))
+        Ok(pieces(all))
     }
 
     /// Lets a program speak with a server by itself: what is encrypted between them is nobody else's.
@@ -613,79 +617,6 @@ fn port_of(uri: &Uri) -> u16 {
     uri.authority()
         .and_then(Authority::port_u16)
         .unwrap_or(usual)
-}
-
-/// The codings of a content whose information this is; `None` for what is none.
-fn information_in(headers: &HeaderMap) -> Option<String> {
-    let codings = joined(headers, header::CONTENT_ENCODING);
-    let mut codings: Vec<&str> = codings.split(',').map(str::trim).collect();
-    let last = codings.pop()?;
-    last.eq_ignore_ascii_case(http::ENCODING)
-        .then(|| codings.join(", "))
-}
-
-/// How many bytes content information stands for, where it fits the answer that it came with.
-fn length_of(head: &response::Parts, information: &ContentInformation) -> Result<u64, String> {
-    let range = information.range();
-    let length = range.end - range.start;
-    let told = head.headers.get(http::HEADER);
-    let told = told.and_then(|told| http::content_length(told.to_str().ok()?));
-    if told.is_some_and(|told| told != length) {
-        return Err(
-            "the server's content length does not match its content information".to_owned(),
-        );
-    }
-    let said = joined(&head.headers, header::CONTENT_RANGE);
-    let expected = match head.status {
-        StatusCode::PARTIAL_CONTENT => {
-            said.starts_with(&format!("bytes {}-{}/", range.start, range.end - 1))
-        }
-        _ => range.start == 0,
-    };
-    match expected {
-        true => Ok(length),
-        false => Err("the content information does not cover the requested range".to_owned()),
-    }
-}
-
-/// Content information, the memory that is reserved for it, and the inline content that follows it.
-type Received = (Bytes, Vec<OwnedSemaphorePermit>, Option<Pieces>);
-
-/// Reads the `length` bytes of content information that precede inline content.
-async fn inline_information_of(body: Incoming, length: u64) -> Result<Received, BodyError> {
-    let length = usize::try_from(length)?;
-    if length > limits::INFORMATION_UNIT {
-        return Err("it exceeds the maximum size".into());
-    }
-    let mut body = Pieces {
-        body: passed(body),
-        rest: Bytes::new(),
-        at: 0,
-        all: false,
-    };
-    Ok((body.take(length).await?, Vec::new(), Some(body)))
-}
-
-/// Takes content information as far as there is memory for it, which is kept with it: any server may send some.
-async fn information_of(
-    mut body: Incoming,
-    memory: &Arc<Semaphore>,
-) -> Result<Received, BodyError> {
-    let (mut all, mut kept) = (Vec::new(), Vec::new());
-    while let Some(frame) = timeout(limits::STALL_TIME_MAX, body.frame()).await? {
-        let Ok(data) = frame?.into_data() else {
-            continue;
-        };
-        if all.len() + data.len() > limits::INFORMATION_BYTES_MAX {
-            return Err("it exceeds the maximum size".into());
-        }
-        all.extend_from_slice(&data);
-        while all.len() > (kept.len() + 1) * limits::INFORMATION_UNIT {
-            let more = Arc::clone(memory).try_acquire_owned();
-            kept.push(more.map_err(|_| "the memory limit for content information is reached")?);
-        }
-    }
-    Ok((all.into(), kept, None))
 }
 
 /// Why a server gave the content itself, as far as can be seen.

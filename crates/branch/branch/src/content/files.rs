@@ -335,7 +335,7 @@ impl Given<'_> {
             old: seen.rest == Rest::Old,
             secrets,
         };
-        let time = patience(&told.wish);
+        let time = patience(&told.wish, seen.state.size);
         match hashing.ready(self.shared, version, range, time).await {
             Ready::Known(known, provenance) => {
                 let delivery = Delivery {
@@ -400,10 +400,11 @@ pub(crate) fn is_short_range(length: u64, size: u64) -> bool {
         && length <= limits::READ_BYTES_MAX.min(size / limits::SHORT_RANGE_FACTOR)
 }
 
-/// How long a client waits for hashes that are being made.
-pub(crate) fn patience(wish: &Wish) -> Duration {
+/// How long a client waits for the hashes of a file of `size` bytes.
+pub(crate) fn patience(wish: &Wish, size: u64) -> Duration {
     match wish {
         Wish::Information { returned: true, .. } => limits::RETURNED_TIME_MAX,
+        _ if size > limits::LARGE_FILE_BYTES => Duration::ZERO,
         _ => limits::FIRST_TIME_MAX,
     }
 }

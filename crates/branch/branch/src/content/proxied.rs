@@ -562,7 +562,8 @@ impl Asked<'_> {
         if !waits {
             return Ok(Made::Later(making));
         }
-        match making.within(patience(&self.told.wish)).await {
+        let time = patience(&self.told.wish, resource.length());
+        match making.within(time).await {
             Some(outcome) => outcome.map(|known| Made::Known(known, Provenance::Computed)),
             None => Ok(Made::Later(making)),
         }
