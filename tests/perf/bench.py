@@ -95,13 +95,14 @@ def whole_san(options: argparse.Namespace) -> dict[str, Measuring]:
 
 def summary(options: argparse.Namespace) -> dict[str, Measuring]:
     """The main figures of all systems."""
-    whole = {"nbd": vm_disks.measure, "latency": branch_latency.measure, "failover": failover.measure}
-    return _select(options, ["goals", "durable", "digests", "idle"], whole)
+    whole = {"nbd": vm_disks.measure, "latency": branch_latency.measure, "failover": failover.measure, "fill": snapshots.measure_fill}
+    return _select(options, ["goals", "durable", "digests", "encryption", "idle"], whole)
 
 
 def data_protection(options: argparse.Namespace) -> dict[str, Measuring]:
     """Snapshots, changed-block tracking and backups."""
-    whole = {"snapshots": snapshots.measure, "tracking": snapshots.measure_tracking, "backup": backups.measure}
+    whole = {"snapshots": snapshots.measure, "fill": snapshots.measure_fill}
+    whole |= {"tracking": snapshots.measure_tracking, "backup": backups.measure}
     return _select(options, [], whole)
 
 

@@ -22,7 +22,7 @@ pub(crate) struct Bench {
 /// What is measured.
 #[derive(Debug, Subcommand)]
 enum Subject {
-    /// The default: the SAN's goals, durable writes, digests, idle cost, VM disks, branch cache latency and failover (root)
+    /// The default: the main figures of the SAN, VM disks, migration, failover, snapshots and the branch cache (root)
     Summary(San),
     /// The branch cache: hashes beside `openssl speed`, a hosted cache beside nginx, the proxy beside squid and nginx
     /// behind a slow link (root)
