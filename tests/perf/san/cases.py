@@ -264,6 +264,24 @@ def _digests(_others: Others) -> Part:
     )  # fmt: skip
 
 
+def _encryption(_others: Others) -> Part:
+    loads = {
+        promises.READ: Load(), promises.WRITE: Load(write=True),
+        _LONG[0]: Load(256 * KIB, 8, sequential=True), _LONG[2]: Load(256 * KIB, 8, write=True, sequential=True),
+    }  # fmt: skip
+    plain, seat = "not encrypted", Seat(SANCTUM, PINNED, NONE)
+
+    def runs(load: Load) -> tuple[Run, ...]:
+        return Run(plain, seat, load), Run(OURS, replace(seat, encrypted=True), load)
+
+    return Part(
+        "Encryption",
+        "An image with AES-256-XTS beside a plain image of the same server. Both are filled, and use direct I/O.",
+        ("iops", "cpu", "p50", "p99", "client"), plain, promises.encryption,
+        tuple(Case(name, runs(load), seconds=1) for name, load in loads.items()),
+    )  # fmt: skip
+
+
 def _idle(_others: Others) -> Part:
     return Part(
         "Idle",
@@ -320,6 +338,7 @@ PARTS: dict[str, Callable[[Others], Part]] = {
     "sessions": _sessions,
     "cores": _unpinned,
     "digests": _digests,
+    "encryption": _encryption,
     "idle": _idle,
     "crowd": _crowd,
     "fallback": _fallback,

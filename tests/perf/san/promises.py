@@ -47,6 +47,11 @@ def digests(section: Section) -> None:
     _beside(section, tuple(section.rounds), "cpu", 1.1)
 
 
+def encryption(section: Section) -> None:
+    """An encrypted LUN has 0.85 of the rate of a plain one."""
+    _beside(section, tuple(section.rounds), "iops", 0.85, at_least=True)
+
+
 def sessions(section: Section) -> None:
     """Many on one LUN cost what one costs."""
     _beside(section, (MANY_SESSIONS,), "cpu", 1.1)

@@ -60,6 +60,8 @@ class Seat:
     medium: str = RAM
     #: Whether each run gets a new, empty thin image.
     thin: bool = False
+    #: Whether our image is encrypted.
+    encrypted: bool = False
 
 
 class Stand:
@@ -180,6 +182,8 @@ def _device(server: Server, seat: Seat, size: int) -> Device:
     # Nobody else bounds what waits in memory: with the usual bound ours would be measured with its disk, and tgt without.
     # What the disk makes stable within seconds stays a bound; it is beyond these loads once the LUN has been filled.
     more: More = {"cache_limit": CACHE_LIMIT} if seat.medium == WRITE_BACK else {}
+    if seat.encrypted:
+        more["encrypt"] = None
     return Device(name, size, thin=seat.thin, cache=seat.medium, more=more)
 
 
