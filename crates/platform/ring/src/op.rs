@@ -233,6 +233,11 @@ pub enum Op {
         /// What to send.
         list: SendList,
     },
+    /// Waits until another process has signaled an eventfd, and resets it. One at a time per descriptor.
+    Signaled {
+        /// The eventfd, in non-blocking mode.
+        event: Fd,
+    },
     /// Reads at `offset` until the range is full or the file ends.
     ///
     /// On a direct-I/O file a short read whose remainder is not aligned any more counts as the end
@@ -351,7 +356,7 @@ pub enum Outcome {
         /// After an error any part of the range may have been written.
         result: io::Result<()>,
     },
-    /// Of [`Op::Sync`], [`Op::Allocate`], [`Op::BlockDiscard`], [`Op::BlockZero`], [`Op::Timer`].
+    /// Of [`Op::Sync`], [`Op::Allocate`], [`Op::BlockDiscard`], [`Op::BlockZero`], [`Op::Signaled`], [`Op::Timer`].
     Done(io::Result<()>),
     /// Of [`Op::Extent`]: whether it is data, and the byte offset where that run ends.
     Extent(io::Result<(bool, u64)>),
@@ -418,6 +423,7 @@ impl Op {
             | Self::Allocate { .. }
             | Self::BlockDiscard { .. }
             | Self::BlockZero { .. }
+            | Self::Signaled { .. }
             | Self::Timer { .. } => Outcome::Done(Err(error)),
             Self::Extent { .. } => Outcome::Extent(Err(error)),
         }
@@ -437,6 +443,7 @@ impl Op {
             | Self::Connect { .. }
             | Self::Recv { .. }
             | Self::Send { .. }
+            | Self::Signaled { .. }
             | Self::Timer { .. } => None,
         }
     }
@@ -456,6 +463,7 @@ impl Op {
             Self::Connect { .. } => "connect",
             Self::Recv { .. } => "recv",
             Self::Send { .. } => "send",
+            Self::Signaled { .. } => "signaled",
             Self::Read { .. } => "read",
             Self::Write { .. } => "write",
             Self::Sync { .. } => "sync",

@@ -201,7 +201,9 @@ impl Driver for Epoll {
 
     fn start(&mut self, slot: u32, op: Op, way: Way, ended: &mut Vec<Finished>) {
         let (fd, read) = match &op {
-            Op::Accept { listener: fd } | Op::Recv { socket: fd, .. } => (Arc::clone(fd), true),
+            Op::Accept { listener: fd }
+            | Op::Recv { socket: fd, .. }
+            | Op::Signaled { event: fd } => (Arc::clone(fd), true),
             Op::Send { socket: fd, .. } | Op::Connect { socket: fd, .. } => (Arc::clone(fd), false),
             _ if way == Way::Batch => return self.workers.start_cached(slot, op),
             Op::Read { file, .. } | Op::Write { file, .. }

@@ -155,9 +155,9 @@ impl Simulated {
             self.blocked
                 .values()
                 .filter_map(|job| match &job.pending.op {
-                    Op::Accept { listener: fd } | Op::Recv { socket: fd, .. } => {
-                        Some(PollFd::new(fd, PollFlags::IN))
-                    }
+                    Op::Accept { listener: fd }
+                    | Op::Recv { socket: fd, .. }
+                    | Op::Signaled { event: fd } => Some(PollFd::new(fd, PollFlags::IN)),
                     Op::Connect { socket: fd, .. } | Op::Send { socket: fd, .. } => {
                         Some(PollFd::new(fd, PollFlags::OUT))
                     }
@@ -301,9 +301,11 @@ impl Driver for Simulated {
 /// Tries an operation on whichever side it belongs to.
 fn attempt(pending: Pending) -> Attempt {
     match pending.op {
-        Op::Accept { .. } | Op::Connect { .. } | Op::Recv { .. } | Op::Send { .. } => {
-            pending.attempt()
-        }
+        Op::Accept { .. }
+        | Op::Connect { .. }
+        | Op::Recv { .. }
+        | Op::Send { .. }
+        | Op::Signaled { .. } => pending.attempt(),
         _ => Attempt::Ended(blocking::run(pending.op)),
     }
 }
@@ -312,7 +314,7 @@ fn kind_of(op: &Op) -> Option<OpKind> {
     Some(match op {
         Op::Accept { .. } => OpKind::Accept,
         Op::Connect { .. } => OpKind::Connect,
-        Op::Recv { .. } => OpKind::Recv,
+        Op::Recv { .. } | Op::Signaled { .. } => OpKind::Recv,
         Op::Send { .. } => OpKind::Send,
         Op::Read { .. } => OpKind::Read,
         Op::Write { .. } => OpKind::Write,

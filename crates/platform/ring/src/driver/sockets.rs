@@ -157,6 +157,10 @@ impl Pending {
                 }),
                 other => Attempt::Ended(Outcome::Connected(io_result(other))),
             },
+            Op::Signaled { event } => match rustix::io::read(&event, &mut [0; 8]) {
+                Err(Errno::AGAIN) => Attempt::Blocked(Self::new(slot, Op::Signaled { event })),
+                other => Attempt::Drained(Outcome::Done(io_result(other.map(drop)))),
+            },
             other => Attempt::Ended(other.fail(Errno::OPNOTSUPP)),
         }
     }

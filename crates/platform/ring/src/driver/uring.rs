@@ -164,7 +164,10 @@ impl Uring {
         let Some(fd) = state.op.as_ref().and_then(socket_of) else {
             return;
         };
-        let reads = matches!(state.op, Some(Op::Accept { .. } | Op::Recv { .. }));
+        let reads = matches!(
+            state.op,
+            Some(Op::Accept { .. } | Op::Recv { .. } | Op::Signaled { .. })
+        );
         let flags = if reads { libc::POLLIN } else { libc::POLLOUT };
         let entry = opcode::PollAdd::new(Target(fd.as_raw_fd()), flags.unsigned_abs().into())
             .build()
@@ -497,6 +500,10 @@ impl Slot {
                 let len = call_len(into.len());
                 opcode::Recv::new(target(socket), into.as_mut_ptr(), len).build()
             }
+            // The count is not needed, so it goes to the slot's unused address storage.
+            Some(Op::Signaled { event }) => {
+                opcode::Read::new(target(event), (&raw mut self.address).cast(), 8).build()
+            }
             Some(Op::Send { socket, list }) => {
                 gather(list, done, &mut self.pieces);
                 self.message.msg_iov = self.pieces.as_mut_ptr();
@@ -628,7 +635,9 @@ impl Slot {
                     Next::Repeat(op)
                 }
             }
-            Op::Sync { .. } | Op::Allocate { .. } => Next::End(Outcome::Done(Ok(()))),
+            Op::Sync { .. } | Op::Allocate { .. } | Op::Signaled { .. } => {
+                Next::End(Outcome::Done(Ok(())))
+            }
             other => Next::End(other.fail(Errno::OPNOTSUPP)),
         }
     }
@@ -688,6 +697,7 @@ fn socket_of(op: &Op) -> Option<&Fd> {
         Op::Accept { listener: fd }
         | Op::Connect { socket: fd, .. }
         | Op::Recv { socket: fd, .. }
+        | Op::Signaled { event: fd }
         | Op::Send { socket: fd, .. } => Some(fd),
         _ => None,
     }

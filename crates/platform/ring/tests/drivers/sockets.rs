@@ -28,6 +28,7 @@ crate::support::on_all_drivers! {
     reused_descriptor_numbers_are_new_sockets,
     a_descriptor_stays_open_while_it_is_used,
     not_a_socket_fails,
+    each_signal_of_an_eventfd_ends_one_wait,
 }
 
 fn echo_over_ipv4(kind: DriverKind) {
@@ -480,4 +481,24 @@ fn not_a_socket_fails(kind: DriverKind) {
     let file = fd(tempfile::tempfile().expect("a file"));
     let error = shard.recv(&file, 10).expect_err("not a socket");
     assert_eq!(error.raw_os_error(), Some(88), "{error}");
+}
+
+fn each_signal_of_an_eventfd_ends_one_wait(kind: DriverKind) {
+    use rustix::event::{EventfdFlags, eventfd};
+    let mut shard = Shard::<()>::new(kind);
+    let event: Fd = Arc::new(eventfd(2, EventfdFlags::NONBLOCK).unwrap());
+    let wait = || Op::Signaled {
+        event: Arc::clone(&event),
+    };
+    shard.reactor.submit(0, wait());
+    assert!(matches!(shard.outcome(0), Outcome::Done(Ok(()))));
+    for token in 1..4 {
+        shard.reactor.submit(token, wait());
+        let mut events = Vec::new();
+        let no_wait = Some(std::time::Duration::ZERO);
+        shard.reactor.turn(no_wait, &mut events).unwrap();
+        assert!(events.is_empty(), "the eventfd was not reset");
+        rustix::io::write(&event, &u64::to_le_bytes(1)).unwrap();
+        assert!(matches!(shard.outcome(token), Outcome::Done(Ok(()))));
+    }
 }
