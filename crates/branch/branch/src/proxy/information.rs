@@ -45,7 +45,7 @@ impl Proxy {
     }
 }
 
-/// The codings of a content whose information this is; `None` for what is none.
+/// The codings of a content whose information this is; `None` if the response has no content information.
 pub(super) fn information_in(headers: &HeaderMap) -> Option<String> {
     let codings = joined(headers, header::CONTENT_ENCODING);
     let mut codings: Vec<&str> = codings.split(',').map(str::trim).collect();
@@ -54,7 +54,7 @@ pub(super) fn information_in(headers: &HeaderMap) -> Option<String> {
         .then(|| codings.join(", "))
 }
 
-/// How many bytes content information stands for, where it fits the answer that it came with.
+/// How many bytes content information stands for, if it matches the response that it came with.
 fn length_of(head: &response::Parts, information: &ContentInformation) -> Result<u64, String> {
     let range = information.range();
     let length = range.end - range.start;
@@ -106,7 +106,7 @@ async fn inline_information_of(body: Incoming, length: u64) -> Result<Received, 
     Ok((body.take(length).await?, Vec::new(), Some(body)))
 }
 
-/// Takes content information as far as there is memory for it, which is kept with it: any server may send some.
+/// Takes content information within the memory limit for it, which is kept with it: any server may send some.
 async fn information_of(
     mut body: Incoming,
     memory: &Arc<Semaphore>,

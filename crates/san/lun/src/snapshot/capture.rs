@@ -180,7 +180,15 @@ impl Capture {
             next = pace.run(|| (0..count).try_fold(next, apply))?;
             transfer::proceed(progress(self.size))?;
         }
+        undo.verify()?;
         self.check()
+    }
+
+    /// Frees the space of the undo log, after the fill has ended or was canceled. Blocks.
+    pub(super) fn clear_log(&self) {
+        if let Some(undo) = &self.undo {
+            undo.clear();
+        }
     }
 
     fn save(
@@ -189,7 +197,7 @@ impl Capture {
         pace: &mut Pace<'_>,
         progress: &dyn Fn(u64) -> bool,
     ) -> Result<(), Error> {
-        while let Some(run) = self.claim(&pieces, pace.step.div_ceil(PIECE_BYTES)) {
+        while let Some(run) = self.claim(&pieces, pace.pieces()) {
             match self.save_run(&run, pace) {
                 Ok(()) => run.clone().for_each(|piece| self.saved.add(piece)),
                 Err(error) => {

@@ -138,6 +138,7 @@ impl Group {
         } in &self.0
         {
             owner.captures.remove(capture);
+            capture.clear_log();
             // The open file keeps its space after its removal, and the catalogue may need that space.
             if owner
                 .folder
@@ -163,7 +164,9 @@ impl Member {
         if let Some(tracker) = owner.tracker() {
             tracker.save();
         }
-        capture.fill(progress)?;
+        let filled = capture.fill(progress);
+        capture.clear_log();
+        filled?;
         owner.captures.remove(capture);
         owner.audit_device()?;
         capture.file.sync()?;

@@ -35,6 +35,17 @@ impl<'a> Pace<'a> {
         }
     }
 
+    /// The pieces to claim at once. A long write waits for a whole claim, which takes many steps on a busy device.
+    pub(super) fn pieces(&self) -> u64 {
+        let is_changed = self
+            .changed
+            .is_some_and(|changed| changed.load(Ordering::Relaxed));
+        match is_changed || Instant::now() < self.busy_until {
+            true => 1,
+            false => self.step.div_ceil(PIECE_BYTES),
+        }
+    }
+
     /// Lets the device's I/O catch up, runs a step, and adapts the size of the next one. Blocks.
     pub(super) fn run<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let now = Instant::now();

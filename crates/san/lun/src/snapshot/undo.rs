@@ -91,6 +91,19 @@ impl UndoLog {
             .ok()
     }
 
+    /// Fails if a write to the log was lost, in which case [`Self::apply`] may have read wrong data. Blocks.
+    pub(super) fn verify(&self) -> io::Result<()> {
+        match self.used.load(Ordering::SeqCst) {
+            0 => Ok(()),
+            _ => self.file.sync(),
+        }
+    }
+
+    /// Frees the log's space. The log must not be applied afterwards. Blocks.
+    pub(super) fn clear(&self) {
+        let _ = self.file.set_len(0);
+    }
+
     /// Writes the first logged block from `offset` on to the snapshot, and returns its end. Blocks.
     pub(super) fn apply(&self, snapshot: &dyn File, offset: u64) -> io::Result<Option<u64>> {
         let slots = self.slots.lock();
