@@ -80,6 +80,7 @@ checks! {
     "block-device" "Attach methods" Storage NODE Host(system::block_device);
     "virtualization" "Virtualization" VirtualMachines NODE Host(system::virtualization);
     "tun" "VM networking" VirtualMachines NODE Host(system::tun);
+    "vm-speed" "VM disk and network speed" VirtualMachines NODE Host(system::vm_speed);
     "move-firewall" "Firewall for live migration" VirtualMachines NODE Host(firewall::moves);
     "cpu-vendors" "CPU vendors" VirtualMachines NODE Hosts(system::cpu_vendors);
 }

@@ -10,7 +10,7 @@ use crate::facts::{Cpu, Fact, Feature, Kernel, Kvm, Limits, Memory, Uring};
 use crate::limits::COMMAND_TIME;
 
 /// Features, and where their presence shows.
-const FEATURES: [(&str, &[&str]); 5] = [
+const FEATURES: [(&str, &[&str]); 7] = [
     ("fuse", &["/dev/fuse"]),
     (
         "iscsi_tcp",
@@ -19,6 +19,11 @@ const FEATURES: [(&str, &[&str]); 5] = [
     ("loop", &["/dev/loop-control"]),
     ("tun", &["/dev/net/tun"]),
     ("ublk_drv", &["/dev/ublk-control"]),
+    ("vhost_net", &["/dev/vhost-net"]),
+    (
+        "qemu_blkio",
+        &["/usr/lib/x86_64-linux-gnu/qemu/block-blkio.so"],
+    ),
 ];
 
 pub(super) fn kernel(roots: &Roots) -> Kernel {
@@ -28,7 +33,8 @@ pub(super) fn kernel(roots: &Roots) -> Kernel {
         let how = format!("{}, /lib/modules", signs.join(", "));
         (name.to_owned(), Fact::seen(how, found))
     });
-    let features: BTreeMap<_, _> = features.collect();
+    let mut features: BTreeMap<_, _> = features.collect();
+    features.insert("shmem_huge_pages".to_owned(), shared_huge_pages(roots));
     let uname = rustix::system::uname();
     let uring = within(COMMAND_TIME, || {
         let probe = ring::probe();
@@ -67,6 +73,17 @@ fn feature(roots: &Roots, release: &str, name: &str, signs: &[&str]) -> Feature 
     } else {
         Feature::Absent
     }
+}
+
+/// Whether shared memory gets transparent huge pages when QEMU asks for them.
+fn shared_huge_pages(roots: &Roots) -> Fact<Feature> {
+    let path = "/sys/kernel/mm/transparent_hugepage/shmem_enabled";
+    let feature = match roots.text(path) {
+        Ok(modes) if modes.contains("[never]") || modes.contains("[deny]") => Feature::Loadable,
+        Ok(_) => Feature::Present,
+        Err(_) => Feature::Absent,
+    };
+    Fact::seen(path, feature)
 }
 
 fn kvm(roots: &Roots) -> Kvm {

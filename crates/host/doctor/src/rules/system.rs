@@ -445,6 +445,26 @@ pub(super) fn tun(host: &Facts, _wishes: &Wishes) -> Judged {
     }])
 }
 
+/// The faster paths for the disks and NICs of VMs.
+pub(super) fn vm_speed(host: &Facts, _wishes: &Wishes) -> Judged {
+    let disks = match (feature(host, "qemu_blkio")?, feature(host, "shmem_huge_pages")?) {
+        (Feature::Present, Feature::Loadable) => Seen::note("shared memory does not get huge pages")
+            .why("VMs share their memory with their disks' processes. Without huge pages, guests that use much memory are slower.")
+            .mend("write `advise` to /sys/kernel/mm/transparent_hugepage/shmem_enabled at each boot, or use `sanctum vm set VM --private-memory on`"),
+        (Feature::Present, _) => Seen::ok("VM disks can use vhost-user"),
+        _ => Seen::note("QEMU has no vhost-user block driver")
+            .why("VM disks use NBD, which is slower.")
+            .mend("on Debian 13 or later, run `apt-get install qemu-block-extra`"),
+    };
+    let nics = match feature(host, "vhost_net")? {
+        Feature::Present => Seen::ok("virtio NICs can use vhost-net"),
+        _ => Seen::note("/dev/vhost-net does not exist")
+            .why("QEMU moves the packets of virtio NICs itself, which is slower.")
+            .mend("modprobe vhost_net"),
+    };
+    Ok(vec![disks, nics])
+}
+
 /// Live migration needs processors of one vendor; says nothing about one host alone.
 pub(super) fn cpu_vendors(hosts: &[Facts], _wishes: &Wishes) -> Judged {
     let mut vendors: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

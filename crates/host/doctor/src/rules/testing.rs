@@ -55,7 +55,16 @@ pub fn peer(host: &str) -> Peer {
 }
 
 fn kernel() -> Kernel {
-    let features = ["fuse", "iscsi_tcp", "loop", "tun", "ublk_drv"];
+    let features = [
+        "fuse",
+        "iscsi_tcp",
+        "loop",
+        "tun",
+        "ublk_drv",
+        "vhost_net",
+        "qemu_blkio",
+        "shmem_huge_pages",
+    ];
     Kernel {
         release: seen("6.1.0-18-amd64".to_owned()),
         machine: "x86_64".to_owned(),
