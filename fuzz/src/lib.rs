@@ -25,6 +25,7 @@
 //! | [`smb_ticket`] | decrypted tickets, authenticators and PACs; keytabs | |
 //! | [`machine`](fn@machine) | what QEMU says; definitions of machines | no word of a definition tells QEMU more than it stands for |
 //! | [`nbd`] | the byte stream of an NBD client | requests inside the disk, in whole blocks; short answers |
+//! | [`virtqueue`](fn@virtqueue) | the descriptors and buffers of a vhost-user client | valid requests are inside the disk, in whole blocks, and in shared memory |
 //! | [`settings`](fn@settings) | a settings document | a document that is accepted survives writing and reading |
 //! | `reservations` | PERSISTENT RESERVE OUT, as the reference model in `scsi`'s tests knows it | status, reports, attentions and access are the model's; replayed there |
 //! | [`trace`](fn@trace) | a capture file | no line moves the cursor; no more PDUs than there are bytes for |
@@ -50,6 +51,7 @@ mod session;
 mod smb_logon;
 mod smb_server;
 mod values;
+mod virtqueue;
 
 pub use block_server::nbd;
 pub use branch_cache::{discovery, peerdist};
@@ -66,6 +68,7 @@ pub use session::session;
 pub use smb_logon::{smb_logon, smb_ticket};
 pub use smb_server::{smb_rpc, smb_server};
 pub use values::{chap, settings, text};
+pub use virtqueue::virtqueue;
 
 /// What a target sends to an initiator over several paths.
 pub fn initiator(data: &[u8]) {
@@ -265,6 +268,12 @@ mod replay {
             crate::block_server::drive(&data) >= 6,
             "few requests come out"
         );
+    }
+
+    #[test]
+    fn virtqueue() {
+        let is_valid = |data: &[u8]| crate::virtqueue::drive(data) > 0;
+        replay_understood("virtqueue", super::virtqueue, is_valid);
     }
 
     #[test]

@@ -98,6 +98,8 @@ fn started(definition: &[u8]) -> bool {
         uefi: None,
         accelerator: Accelerator::Tcg,
         arrives: false,
+        speedup: vm::disk_path::Speedup::SharedMemory,
+        vhost_net: true,
     };
     let arguments = setup.arguments();
     let after = |name: &str| {

@@ -169,6 +169,7 @@ export function Change({
       <CheckField label="Graphical console" {...bind("screen")} />
       <CheckField label="Clock in local time, as Windows expects" {...bind("local_time")} />
       <CheckField label="Hyper-V enlightenments" {...bind("hyperv")} />
+      <CheckField label="Private memory (allows page merging, slower disks)" {...bind("private_memory")} />
       <CheckField label="VM generation ID" {...bind("generation_id")} />
       <Theirs values={edit.theirs && changed(first, edit.theirs)} />
     </FormDialog>

@@ -37,6 +37,7 @@ export function valuesOf(role?: RoleText) {
     screen: vm?.screen ?? false,
     local_time: vm?.["local-time"] ?? false,
     hyperv: vm?.hyperv ?? false,
+    private_memory: vm?.["private-memory"] ?? false,
     generation_id: Boolean(vm?.["generation-id"]),
     buses: Object.fromEntries(
       (vm?.drives ?? []).filter(({ bus }) => bus !== "optical").map(({ number, bus }) => [number, String(bus)]),
@@ -69,6 +70,7 @@ function machineWith(vm: Machine, values: Values): Machine {
     screen: values.screen,
     "local-time": values.local_time,
     hyperv: values.hyperv,
+    "private-memory": values.private_memory,
     "generation-id": values.generation_id ? (vm["generation-id"] ?? crypto.randomUUID()) : undefined,
     drives: vm.drives.map((drive) => ({
       ...drive,

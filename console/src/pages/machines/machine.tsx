@@ -38,22 +38,24 @@ const GUEST = {
   failed: "Failed: check the console",
 } as const;
 
+const TRANSPORT = { "vhost-user": "vhost-user", nbd: "NBD", iscsi: "QEMU's iSCSI" } as const;
+
 /** The cluster disk that a resource of a role is. */
 function diskOf({ resources }: RoleText, on: string): string {
   const kind = resources[on]?.kind;
   return kind?.type === "disk" ? kind.disk : on;
 }
 
-/** The first hardware revision with hot-plug. */
-const HOT_PLUG = 2;
+/** The latest hardware revision. */
+const HARDWARE = 3;
 
 function useUpgrade(ask: Asked) {
   const administrator = useMayAct("administrator");
   return ({ name, role }: Schemas["RoleView"]): IAction[] => {
-    if (!administrator || (machineOf(role)?.hardware ?? 0) >= HOT_PLUG) return [];
+    if (!administrator || (machineOf(role)?.hardware ?? 0) >= HARDWARE) return [];
     const question = {
       title: `Upgrade the hardware of ${name}?`,
-      lost: "After the VM's next start, you can add and remove disks and NICs while it runs. The guest may detect its devices as new.",
+      lost: "After the VM's next start, you can add and remove disks and NICs while it runs, and virtio NICs have several queues. The guest may detect its devices as new.",
       act: "Upgrade",
       done: `${name} gets the new hardware at its next start`,
       work: () =>
@@ -192,6 +194,10 @@ function Stand({ machine }: { machine: Machine }) {
           ["Guest OS", guest?.inside?.system],
           ["IP addresses", guest?.inside?.addresses.join(", ")],
           ["Hypervisor", guest && `QEMU ${guest.qemu}, ${guest.accelerated ? "KVM" : "software emulation (no KVM)"}`],
+          ...(guest?.["disk-paths"] ?? []).map((path): [string, string] => [
+            `Path of disk ${path.disk}`,
+            `${TRANSPORT[path.transport]} (${path.why})`,
+          ]),
           ["Migrating to", !guest?.progress && machine.moves_to],
           ["Post-copy", machine.follows_from && `Receiving the remaining memory from ${machine.follows_from}`],
           ["Saved", machine.saved ? "Resumes at its next start" : undefined],
@@ -227,6 +233,7 @@ function Has({ machine: { machine, role: name }, role }: { machine: Machine; rol
         ["Secure Boot", machine["secure-boot"] && "Enabled"],
         ["TPM", tpm && `2.0, TPM disk ${diskOf(role, tpm)}`],
         ["Hyper-V enlightenments", machine.hyperv && "Enabled under KVM"],
+        ["Private memory", machine["private-memory"] && "Enabled"],
         ["RTC", machine["local-time"] && "Local time"],
         ["Machine type", machine.kind],
         ["Boot order", machine.boot?.join(", ")],

@@ -92,6 +92,33 @@ pub struct Guest {
     /// Progress of the current live migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
+    /// The path of each disk. Empty if the VM's node runs an earlier release.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disk_paths: Vec<DiskPath>,
+}
+
+/// How the requests of a VM's disk leave QEMU.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct DiskPath {
+    /// Number of the disk.
+    pub disk: u8,
+    /// The protocol.
+    pub transport: Transport,
+    /// Why the disk uses this protocol.
+    pub why: String,
+}
+
+/// A protocol between QEMU and a disk.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "DiskTransport")]
+pub enum Transport {
+    /// Shared memory, to Sanctum's initiator.
+    VhostUser,
+    /// A socket, to Sanctum's initiator.
+    Nbd,
+    /// QEMU's own iSCSI initiator.
+    Iscsi,
 }
 
 /// Information reported by the guest agent.

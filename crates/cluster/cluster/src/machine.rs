@@ -77,7 +77,7 @@ pub struct Machine {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local_time: bool,
     /// Revision of the built-in devices. Revision 1 adds a panic device (pvpanic) and disables sleep states (S3, S4).
-    /// Revision 2 adds hot-plug of virtio disks and NICs.
+    /// Revision 2 adds hot-plug of virtio disks and NICs. Revision 3 gives virtio NICs a queue for each vCPU, up to 8.
     /// If omitted, a new VM gets the latest revision and an existing VM keeps its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hardware: Option<u8>,
@@ -90,6 +90,10 @@ pub struct Machine {
     /// Offer Hyper-V enlightenments under KVM, which speed up Windows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hyperv: bool,
+    /// Do not share the VM's memory with its disks' processes. The kernel can then merge equal pages (KSM), but the
+    /// disks use the slower NBD.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub private_memory: bool,
     /// VM generation ID, a UUID. It changes when the VM is cloned, restored or rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation_id: Option<String>,
@@ -99,7 +103,21 @@ pub struct Machine {
 }
 
 /// The latest revision of [`Machine::hardware`].
-pub const HARDWARE: u8 = 2;
+pub const HARDWARE: u8 = 3;
+
+/// The first revision whose virtio NICs have several queues and can use vhost-net.
+pub const MULTI_QUEUE: u8 = 3;
+
+/// The latest revision that a cluster of this feature level knows.
+#[must_use]
+pub const fn latest_hardware(feature_level: u32) -> Option<u8> {
+    match feature_level {
+        crate::SITES.. => Some(HARDWARE),
+        crate::POOLS => Some(HOT_PLUG),
+        crate::OUTAGES.. => Some(1),
+        _ => None,
+    }
+}
 
 /// The first revision with hot-plug.
 pub const HOT_PLUG: u8 = 2;
@@ -371,6 +389,8 @@ impl Machine {
     /// Whether the definition needs the feature level [`crate::SITES`].
     pub(crate) fn needs_sites_level(&self) -> bool {
         self.bios_uuid.is_some()
+            || self.private_memory
+            || self.hardware > Some(HOT_PLUG)
             || !self.boot.is_empty()
             || self.drives.iter().any(|drive| !drive.limits.is_unlimited())
             || self.empty_cdroms.last() >= Some(&SATA_PORTS)

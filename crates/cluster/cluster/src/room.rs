@@ -14,7 +14,7 @@ use crate::check;
 use crate::command::Refusal;
 use crate::events::{Code, Note};
 use crate::limits::MACHINE_OVERHEAD;
-use crate::machine::{Firmware, HARDWARE, Machine};
+use crate::machine::{Firmware, HARDWARE, Machine, latest_hardware};
 use crate::model::{
     Kind, Life, Millis, NetworkRole, Node, NodeId, Order, Placement, Reached, Role,
 };
@@ -728,11 +728,7 @@ impl State {
         let before = before.filter(|before| before.identity == machine.identity);
         let boot = machine.settle_boot(before, self.settings.feature_level);
         boot.map_err(|why| check::senseless(name, why))?;
-        let latest = match self.settings.feature_level {
-            crate::POOLS.. => Some(HARDWARE),
-            crate::OUTAGES.. => Some(1),
-            _ => None,
-        };
+        let latest = latest_hardware(self.settings.feature_level);
         machine.hardware = machine
             .hardware
             .or_else(|| before.map_or(latest, |before| before.hardware));

@@ -211,6 +211,7 @@ async fn carry_out(host: &Shared, one: One<'_>, ask: &Ask) -> Result<(Guest, boo
         attended: serial_in_use(&lines),
         accelerated: monitor.ask(&QueryKvm {}).await?.enabled,
         qemu: monitor.version().to_string(),
+        disk_paths: vm::disk_path::describe(&mut monitor, one.machine).await?,
         inside: None,
         progress: None,
     };

@@ -1,6 +1,7 @@
 //! Virtual machines: a QEMU for each, in a control group, as a user and with a directory of its own.
 
 pub(crate) mod devices;
+mod disk_path;
 pub(crate) mod memory;
 mod platform;
 mod relay;
@@ -15,6 +16,7 @@ use cluster::Place;
 use cluster::machine::Machine;
 use qmp::command::{QueryStatus, Quit, RunState, RunStatus};
 use tokio::time::timeout;
+use vm::disk_path::Speedup;
 use vm::firewall::Migration;
 use vm::guest::{ANNOUNCEMENT, shut_down};
 use vm::limits::{QEMU_MEMORY_MAX, QEMU_THREADS_MAX};
@@ -107,8 +109,10 @@ impl<'a> Guest<'a> {
             let user = self.user();
             let owned = made.and_then(|()| user.own(&directory));
             owned.map_err(|error| unusable(&directory, &error))?;
-            let (taps, ()) = tokio::try_join!(self.plug(), disks)?;
-            let (accelerator, groups) = host.accelerator(&qemu).await?;
+            let probe = async { Ok(Speedup::find(&qemu, self.machine).await) };
+            let (taps, (), speedup) = tokio::try_join!(self.plug(), disks, probe)?;
+            let (accelerator, mut groups) = host.accelerator(&qemu).await?;
+            let vhost_net = vm::nic::vhost_net_groups().map(|more| groups.extend(more));
             let uefi = self.uefi(host, arrives).await?;
             let setup = Setup {
                 name: &self.place.role,
@@ -119,11 +123,16 @@ impl<'a> Guest<'a> {
                 uefi: uefi.as_ref(),
                 accelerator,
                 arrives,
+                speedup,
+                vhost_net: vhost_net.is_some(),
             };
             let mut command = self.confined(host, &qemu, &groups)?;
             let memory = u64::from(self.machine.memory) + QEMU_MEMORY_MAX;
             family.bound(memory << 20, QEMU_THREADS_MAX);
             command.args(setup.arguments());
+            if speedup == Speedup::SharedMemory {
+                self.pass_memory(&mut command)?;
+            }
             command.stdin(self.start_tpm(host, arrives).await?);
             family.start(command, &host.log(self.place))?;
             // Until this function has returned nothing of a guest gets to QEMU that could take it over.
@@ -138,6 +147,9 @@ impl<'a> Guest<'a> {
                 vm::hotplug::set_link(&mut monitor, card).await?;
             }
             self.take_directory(host)?;
+            if !arrives {
+                self.use_vhost_user(host, &mut monitor).await;
+            }
         }
         host.watch(self.place);
         Ok(())
@@ -264,9 +276,10 @@ impl<'a> Guest<'a> {
                 if let Err(error) = growth::tell(&mut monitor, &directory, &disks).await {
                     tracing::debug!(place = %self.place, %error, "cannot check whether the VM's disks have grown");
                 }
+                self.use_vhost_user(host, &mut monitor).await;
                 return Ok(());
             }
-            RunState::IoError if !paused => return Ok(monitor.go_on().await?),
+            RunState::IoError if !paused => return self.retry_request(host, &mut monitor).await,
             RunState::Shutdown => return Err(Trouble::Off),
             RunState::GuestPanicked => "the guest kernel panicked",
             RunState::InternalError => "QEMU reported an internal error; check the role's log",

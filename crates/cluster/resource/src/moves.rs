@@ -279,6 +279,25 @@ impl Host {
             log::add(&host.log(place), &MoveError::Torn.to_string());
             qemu.signal(Signal::KILL);
         }
+        if matches!(stand, Ok(Stand::Whole)) {
+            self.use_vhost_user(place).await;
+        }
+    }
+
+    /// Switches the disks of a running guest to vhost-user. If that is not possible now, a later health check does it.
+    pub(crate) async fn use_vhost_user(&self, place: &Place) {
+        if let Some(record) = self.0.records.get(place).filter(|record| record.runs)
+            && let Ok(guest) = guest(&record.orders)
+            && self.0.family(place).is_alive()
+            && let Ok(mut monitor) = guest.monitor(&self.0, sockets::MONITOR).await
+            && matches!(Stand::of(&mut monitor).await, Ok(Stand::Whole))
+            && monitor
+                .ask(&QueryStatus {})
+                .await
+                .is_ok_and(|status| status.running)
+        {
+            guest.use_vhost_user(&self.0, &mut monitor).await;
+        }
     }
 
     /// How a machine stands, and the connection by which that was asked: one that is there already, or a new one.

@@ -33,3 +33,6 @@ pub use initiator::limits::PATHS_MAX;
 pub use owner::{Owner, Refusal};
 pub use supervisor::{Change, Options, OrderError, SecretOf, Supervisor};
 pub use tool::ToolError;
+
+/// The name of an attachment's vhost-user socket, which is next to its NBD socket.
+pub const VHOST_USER_SOCKET: &str = "vhost.sock";

@@ -153,3 +153,6 @@ const _: () = assert!(
 const _: () = assert!(RESTART_AFTER_MIN.as_millis() < RESTART_AFTER_MAX.as_millis());
 const _: () = assert!(EXT4_BYTES_MIN > 4 * EDGE_BYTES);
 const _: () = assert!(PATHS_MAX == initiator::limits::PATHS_MAX);
+
+/// Failed flushes that a new attachment of a cluster disk attributes to earlier ones. The SAN can report a loss on each path.
+pub const EARLIER_LOSSES_MAX: usize = initiator::limits::PORTALS_MAX + 1;

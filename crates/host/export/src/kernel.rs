@@ -162,3 +162,9 @@ pub(crate) fn watched(device: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // `AsyncFd` owns it and gives it to nobody.
     unsafe { AsyncFd::register_with_interest(device, INTEREST) }.map_err(io::Error::from)
 }
+
+/// Lets the kernel swap a mapping of a guest's memory, although this process locks all of its own.
+pub(crate) fn unlock(region: &vm_memory::MmapRegion) -> io::Result<()> {
+    // SAFETY: the range is one live mapping, and unlocking does not change its contents.
+    Ok(unsafe { rustix::mm::munlock(region.as_ptr().cast(), region.size()) }?)
+}

@@ -7,6 +7,7 @@
 //! | way | for | chapter |
 //! |---|---|---|
 //! | an NBD export on a private Unix socket | QEMU, copies, `nbd-client` | [`nbd`] |
+//! | a vhost-user-blk queue in shared memory, beside an NBD export | the virtio disks of VMs | [`vhost_user`] |
 //! | one file of a FUSE mount | a loop device: any host, any file system | [`fuse`], [`loopdev`] |
 //! | a ublk device | a block device, where the kernel has the driver (Linux 6.5) | [`ublk`] |
 //!
@@ -80,7 +81,7 @@
 //! # Where the `unsafe` is
 //!
 //! In `kernel.rs`: the loop driver's ioctls, for which there is no safe call, the promise that a
-//! descriptor stays open while it is waited for, and (`kernel/ublk.rs`) entries of io_uring and the
+//! descriptor stays open while it is waited for, the unlocking of a guest's memory, and (`kernel/ublk.rs`) entries of io_uring and the
 //! memory that the ublk driver shares.
 
 #![deny(unsafe_code)]
@@ -95,6 +96,7 @@ pub mod nbd;
 mod pieces;
 mod read_only;
 pub mod ublk;
+pub mod vhost_user;
 mod volume;
 
 pub use self::local::LocalTask;

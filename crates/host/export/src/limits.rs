@@ -67,6 +67,29 @@ pub const NBD_SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(10);
 /// Idle memory that a server keeps for the data of writes.
 pub const NBD_IDLE_BYTES_MAX: usize = 16 << 20;
 
+// ---- vhost-user ----
+
+/// Bytes of one read or write; QEMU splits longer ones. A request that needs more descriptors than libblkio's 256 would
+/// never be sent. One of this size needs at most 131 if its buffers are pages. Only a guest that exceeds its disk's
+/// limit of 254 segments, with smaller buffers, can block its own disk in that way.
+pub const VHOST_TRANSFER_MAX: u32 = 512 << 10;
+
+/// Descriptors of a queue, and of one request.
+pub const VHOST_QUEUE_SIZE_MAX: u16 = 1024;
+
+/// Requests in flight of one connection; further ones wait in the queue. With [`VHOST_TRANSFER_MAX`] at most 64 MiB of data.
+pub const VHOST_REQUESTS_MAX: usize = 128;
+
+/// Shared memory regions of one connection.
+pub const VHOST_REGIONS_MAX: usize = 32;
+
+/// Bytes of all regions that the clients of one server ever add, apart from guest memory. A connection of QEMU adds 3 MiB
+/// at most, for its queue and bounce buffers.
+pub const VHOST_ADDED_BYTES_MAX: u64 = 256 << 20;
+
+/// Passes over a queue before the shard does other work.
+pub const VHOST_PASSES_MAX: usize = 8;
+
 // ---- FUSE ----
 
 /// Bytes of one FUSE read or write (256 pages, the kernel's usual limit).

@@ -42,10 +42,10 @@ mod connection;
 pub(crate) mod contexts;
 pub mod engine;
 mod input;
-mod registry;
+pub(crate) mod registry;
 mod replies;
-mod server;
-mod socket;
+pub(crate) mod server;
+pub(crate) mod socket;
 pub mod wire;
 mod work;
 

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 mod creation;
 
-pub use cluster::guest::{Ask, Ending, Guest, GuestState, Inside, Journey, Phase, Progress, Waits};
+pub use cluster::guest::{
+    Ask, Ending, Guest, GuestState, Inside, Journey, Phase, Progress, Transport, Waits,
+};
 pub use cluster::inventory::{Labels, selected_tag};
 pub use cluster::machine::{Bus, Card, DiskLimits, Drive, Firmware, Mac, Machine, NicModel};
 pub use cluster::room::BASELINE;

@@ -7,7 +7,7 @@ use api::machine::NewCard;
 use api::vm_devices::{SetVmCdrom, SetVmNic};
 use api::{Code, Problem, Result, problem};
 use cluster::devices::{Edit, Phase, Step};
-use cluster::machine::{Card, HARDWARE, Machine};
+use cluster::machine::{Card, HOT_PLUG, Machine, latest_hardware};
 use cluster::model::{Kind, Role};
 use cluster::{Command, Standing};
 use host_ops::cluster_view;
@@ -132,9 +132,12 @@ impl Vm {
 
     pub(crate) async fn upgrade(self) -> Result<String> {
         let name = &self.name;
-        if self.machine.hardware == Some(HARDWARE) {
+        let level = look(&self.node, |state| state.settings.feature_level);
+        // Below the level of hot-plug, the cluster refuses the change and names the remedy.
+        let latest = latest_hardware(level).unwrap_or(0).max(HOT_PLUG);
+        if self.machine.hardware >= Some(latest) {
             return Ok(format!(
-                "kept VM {name} at hardware revision {HARDWARE}, which is the latest"
+                "kept VM {name} at hardware revision {latest}, which is the latest for this cluster"
             ));
         }
         if self.standing.kept.is_some() {
@@ -142,7 +145,7 @@ impl Vm {
                 format!("cannot upgrade VM {name}: its saved memory needs the present hardware");
             return Err(Problem::new(Code::Refused, what).next("start the VM first"));
         }
-        let role = Box::new(self.wanted_with(|machine| machine.hardware = Some(HARDWARE))?);
+        let role = Box::new(self.wanted_with(|machine| machine.hardware = Some(latest))?);
         let command = Box::new(Command::SetRole {
             name: name.clone(),
             role,
@@ -151,7 +154,7 @@ impl Vm {
         let command = Command::Given { changes, command };
         goal::complete(&self.node, command, &self.running).await?;
         Ok(format!(
-            "upgraded VM {name} to hardware revision {HARDWARE} from its next start; its NICs keep their MAC addresses, \
+            "upgraded VM {name} to hardware revision {latest} from its next start; its NICs keep their MAC addresses, \
              but may get new names in the guest"
         ))
     }

@@ -39,6 +39,7 @@ fn settings(role: &Role) -> Vec<(String, String)> {
         ("graphics", switch(vm.screen)),
         ("local time", switch(vm.local_time)),
         ("Hyper-V enlightenments", switch(vm.hyperv)),
+        ("private memory", switch(vm.private_memory)),
         ("UUID", vm.identity.clone()),
         ("BIOS UUID", vm.bios_uuid.clone().unwrap_or_default()),
         (

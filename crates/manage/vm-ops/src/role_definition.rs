@@ -127,6 +127,7 @@ pub fn role_of(new: NewMachine) -> Result<RoleText> {
         secure_boot: false,
         tpm: None,
         hyperv: false,
+        private_memory: false,
         generation_id: None,
         template: false,
         empty_cdroms: BTreeSet::new(),

@@ -221,6 +221,8 @@ pub struct Processor {
 pub struct Node {
     /// Its name.
     pub node_name: String,
+    /// The URL or JSON description of its source.
+    pub file: String,
     /// What it holds.
     pub image: Image,
 }

@@ -34,6 +34,18 @@ commands! {
         /// Node name.
         node_name: String
     } -> Done;
+    /// Replaces the options and the child of a block node, after its requests have completed.
+    "blockdev-reopen" Reopen {
+        /// All options of the node.
+        options: [Value; 1]
+    } -> Done;
+    /// Moves an unused block node to another thread.
+    "x-blockdev-set-iothread" SetIoThread {
+        /// Node name.
+        node_name: String,
+        /// The I/O thread, or `None` for the main loop.
+        iothread: Option<String>
+    } -> Done;
     /// Lists the drives.
     "query-block" QueryDrives {} -> Vec<BlockDrive>;
     /// Runs a command of the human monitor.
@@ -126,6 +138,9 @@ impl Command for Throttle {
 pub struct Property {
     /// Its name.
     pub name: String,
+    /// Its type, such as `child<iothread>`.
+    #[serde(default)]
+    pub r#type: String,
 }
 
 /// A drive.

@@ -198,16 +198,17 @@ impl Host {
                 None => None,
             };
             let served = |(number, socket, export)| (number, Served { socket, export });
-            let disks = disks.into_iter().map(served);
             let setup = Setup {
                 name: &name,
                 machine: &machine,
-                disks: &disks.collect(),
+                disks: &disks.into_iter().map(served).collect(),
                 passed: &passed.into_iter().collect(),
                 taps: &taps.into_iter().collect(),
                 uefi: uefi.as_ref(),
                 accelerator: Accelerator::Tcg,
                 arrives,
+                speedup: vm::disk_path::Speedup::None,
+                vhost_net: false,
             };
             self.start(&setup, &more).await?;
             return Ok(Value::Null);

@@ -7,9 +7,10 @@ use qmp::device::{
 };
 use qmp::job::AddNode;
 
-use crate::setup::devices::{disk_node, drive_device, netdev, netdev_id, nic_device, nic_id};
-use crate::setup::{drive_id, node_name};
-use crate::{Monitor, MonitorError, Served, tray};
+use crate::disk_path::delete_unused_children;
+use crate::setup::devices::{disk_node, drive_device, netdev_id, nic_device, nic_id};
+use crate::setup::{IO_THREAD, drive_id, node_name};
+use crate::{Monitor, MonitorError, Served, nic, tray};
 
 /// A hot-pluggable device, by its number.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +80,7 @@ impl Device {
                 for Node { node_name, .. } in nodes_of(monitor, number).await? {
                     monitor.ask(&DeleteNode { node_name }).await?;
                 }
-                Ok(())
+                delete_unused_children(monitor).await
             }
         }
     }
@@ -98,9 +99,10 @@ pub async fn add_disk(
         monitor
             .ask(&AddNode(disk_node(&node_name(number), Bus::Virtio, disk)))
             .await?;
-        monitor
-            .ask(&AddDevice(drive_device(machine, number, Bus::Virtio, true)))
-            .await?;
+        let objects = monitor.ask(&ListObject { path: "/objects" }).await?;
+        let io_thread = objects.iter().any(|object| object.name == IO_THREAD);
+        let device = drive_device(machine, number, Bus::Virtio, true, io_thread);
+        monitor.ask(&AddDevice(device)).await?;
     }
     Ok(())
 }
@@ -115,7 +117,15 @@ pub async fn add_nic(
 ) -> Result<(), MonitorError> {
     if !Device::Nic(card.number).is_present(monitor).await? {
         Device::Nic(card.number).delete_backend(monitor).await?;
-        monitor.ask(&AddNetdev(netdev(card.number, tap))).await?;
+        let netdev = |vhost_net| AddNetdev(nic::netdev(machine, card, tap, vhost_net));
+        let has_vhost_net = nic::vhost_net_groups().is_some();
+        match monitor.ask(&netdev(has_vhost_net)).await {
+            // This QEMU may have started without access to the device.
+            Err(MonitorError::Refused { .. }) if has_vhost_net => {
+                monitor.ask(&netdev(false)).await?
+            }
+            added => added?,
+        };
         monitor.ask(&AddDevice(nic_device(machine, card))).await?;
     }
     set_link(monitor, card).await

@@ -1,7 +1,7 @@
 //! Virtual machines of a node: QEMU as it is started, asked and moved.
 //!
 //! What a machine is to have stands in its [definition](cluster::machine), which the cluster keeps; its disks are served
-//! by our own initiator (NBD over a socket), so that fencing is ours and the guest sees a pause where a path or a SAN is
+//! by our own initiator (over [NBD or vhost-user](disk_path)), so that fencing is ours and the guest sees a pause where a path or a SAN is
 //! gone for a while. This crate turns a definition into arguments ([`setup`]), talks to the QEMU that was started with them
 //! ([`monitor`]) and to what runs in its guest ([`agent`]), and has two of them hand a running guest over ([`moves`]). What a
 //! host can give to machines is found out, too ([`capacity`]). QEMU is confined by an unprivileged [`user`] and by [`firewall`]
@@ -23,6 +23,7 @@ pub mod agent;
 pub mod capacity;
 pub mod console;
 mod disk;
+pub mod disk_path;
 pub mod firewall;
 pub mod firmware;
 pub mod freeze;
@@ -36,6 +37,7 @@ pub mod memory;
 pub mod mirror;
 pub mod monitor;
 pub mod moves;
+pub mod nic;
 pub mod owner;
 pub mod passed;
 pub mod post_copy;

@@ -25,6 +25,16 @@ pub const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 /// A connection of a move on which nothing has come for so long is dead.
 pub const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// How often QEMU is asked for the end of a switchover, while the guest is paused.
+pub const SWITCH_POLL: Duration = Duration::from_millis(1);
+
+/// How long a disk may take for a read before it switches to vhost-user. A slower disk switches at a later health check.
+pub const SWITCH_READ_TIME: Duration = Duration::from_secs(2);
+
+/// The first downtime limit of a migration, in milliseconds. It doubles, up to [`STANDSTILL`], after each pass that gains
+/// little.
+pub const STANDSTILL_FIRST: u64 = 20;
+
 /// How long a guest may stand still for a move, in milliseconds; what is left to copy has to fit into it. Its disks change hands
 /// in that time, too, and take as long again.
 pub const STANDSTILL: u64 = 100;
@@ -129,6 +139,9 @@ const _: () = assert!(AGENT_TIME.as_secs() < QUEUE_TIME.as_secs());
 
 /// Memory that QEMU may use in addition to its guest's, in MiB: several times what it needs.
 pub const QEMU_MEMORY_MAX: u64 = 2048;
+
+/// Queue pairs of a virtio NIC. With vhost-net, each has a kernel thread.
+pub const NIC_QUEUES_MAX: u16 = 8;
 
 /// Threads of one QEMU: one for each vCPU, and the I/O threads.
 pub const QEMU_THREADS_MAX: u32 = 512;

@@ -11,6 +11,7 @@ use qmp::job::{AddNode, Dismiss};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
+use crate::disk_path::{delete_unused_children, use_nbd};
 use crate::hotplug::{ignore_refusal, nodes_of};
 use crate::setup::devices::disk_node;
 use crate::setup::node_name;
@@ -60,6 +61,7 @@ impl Mirror {
     pub async fn start(
         &self,
         monitor: &mut Monitor,
+        from: &Served,
         to: &Served,
         speed: u64,
     ) -> Result<(), MonitorError> {
@@ -67,6 +69,7 @@ impl Mirror {
             return Ok(());
         }
         self.delete_node(monitor, true).await?;
+        use_nbd(monitor, self.number, from).await?;
         let source = nodes_of(monitor, self.number)
             .await?
             .pop()
@@ -172,7 +175,7 @@ impl Mirror {
                 monitor.ask(&DeleteNode { node_name }).await?;
             }
         }
-        Ok(())
+        delete_unused_children(monitor).await
     }
 
     async fn end(

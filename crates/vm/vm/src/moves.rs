@@ -30,17 +30,19 @@ use qmp::migration::{
     Receive, Send, StartPostcopy, Status, Tune, WAITS,
 };
 use qmp::{Refusal, Version};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::limits;
 use crate::monitor::{Monitor, MonitorError};
 
+mod downtime;
 mod pace;
 mod split;
 #[cfg(test)]
 mod tests;
 mod way;
 
+use downtime::Downtime;
 use pace::Pace;
 pub use split::{Stand, followed};
 pub use way::write_key;
@@ -184,7 +186,7 @@ pub async fn copied(
 ) -> Result<Progress, MoveError> {
     let memory = monitor.ask(&QueryMemory {}).await?.base_memory;
     let (mut splits, began) = (way.post_copy, Instant::now());
-    let (mut standstill, mut eased) = (limits::STANDSTILL, began);
+    let mut downtime = Downtime::new(began);
     let mut pace = Pace::new(memory, began);
     loop {
         let progress = monitor.ask(&QueryProgress {}).await?;
@@ -200,9 +202,8 @@ pub async fn copied(
             splits = false;
         }
         pace.check(&progress, Instant::now())?;
-        if eased.elapsed() >= limits::PATIENCE && standstill < limits::STANDSTILL_MAX {
-            (standstill, eased) = (standstill + limits::STANDSTILL_STEP, Instant::now());
-            monitor.ask(&Tune::standstill(standstill)).await?;
+        if let Some(limit) = downtime.raise(&progress, Instant::now()) {
+            monitor.ask(&Tune::standstill(limit)).await?;
         }
         monitor
             .event(Instant::now() + limits::PROGRESS_PAUSE)
@@ -277,7 +278,8 @@ async fn let_go(monitor: &mut Monitor) -> Result<Progress, MoveError> {
             Status::PostcopyActive if progress.ram.postcopy_bytes > 0 => return Ok(progress),
             Status::PostcopyPaused => return Err(MoveError::Torn),
             Status::Failed | Status::Cancelled | Status::None => return Err(failed(&progress)),
-            _ => sleep(limits::PROGRESS_PAUSE / 20).await,
+            // QEMU's statistics can follow its event by a moment.
+            _ => monitor.event(Instant::now() + limits::SWITCH_POLL).await?,
         }
     }
 }

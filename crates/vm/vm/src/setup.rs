@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use cluster::machine::{Bus, Machine};
 use serde_json::{Value, json};
 
+use crate::disk_path::Speedup;
 use crate::firmware::VARIABLES;
 use crate::passed::{self, Passed};
 
@@ -116,7 +117,17 @@ pub struct Setup<'a> {
     pub accelerator: Accelerator,
     /// It waits for the memory of one that runs elsewhere.
     pub arrives: bool,
+    /// What makes its disks faster.
+    pub speedup: Speedup,
+    /// QEMU can open the host's vhost-net.
+    pub vhost_net: bool,
 }
+
+/// The descriptor at which QEMU gets a guest's shared memory.
+pub const MEMORY_FD: i32 = 3;
+
+/// The thread that runs the requests of all virtio disks.
+pub(crate) const IO_THREAD: &str = "io";
 
 /// What QEMU calls a drive, by its number.
 pub(crate) fn drive_id(number: u8) -> String {
@@ -140,7 +151,6 @@ impl Setup<'_> {
             kind,
             identity,
             processors,
-            memory,
             ..
         } = self.machine;
         let accelerator = self.accelerator.word();
@@ -154,7 +164,7 @@ impl Setup<'_> {
         all.add("-machine", format!("{kind},accel={accelerator}{flash}"));
         all.add("-cpu", self.processor());
         all.add("-smp", processors.to_string());
-        all.add("-m", format!("size={memory}M"));
+        self.add_memory(&mut all);
         all.flag("-nodefaults").flag("-no-user-config").flag("-S");
         if self.machine.local_time {
             // It counts at the start alone: a machine that arrives brings its clock with it.
@@ -200,6 +210,18 @@ impl Setup<'_> {
             all.add("-incoming", "defer");
         }
         all.0
+    }
+
+    fn add_memory(&self, all: &mut Words) {
+        let memory = self.machine.memory;
+        all.add("-m", format!("size={memory}M"));
+        if self.speedup == Speedup::SharedMemory {
+            // With the name of QEMU's default memory, a VM can migrate between shared and private memory.
+            let backend = json!({"qom-type": "memory-backend-file", "id": "pc.ram", "size": u64::from(memory) << 20,
+                                 "mem-path": format!("/proc/self/fd/{MEMORY_FD}"), "share": true, "align": 2 << 20});
+            all.add("-object", backend.to_string());
+            all.add("-machine", "memory-backend=pc.ram");
+        }
     }
 
     /// Its model with what is put on and taken off; a host that lacks any of it refuses to start the machine.
@@ -336,6 +358,8 @@ mod tests {
                 uefi: None,
                 accelerator: Accelerator::Tcg,
                 arrives: false,
+                speedup: Speedup::None,
+                vhost_net: false,
             };
             let words = format!("{:?}", setup.arguments());
             for word in ["pvpanic", "disable_s3=1", "disable_s4=1", "host_uso"] {
@@ -368,6 +392,8 @@ mod tests {
                 uefi: None,
                 accelerator: Accelerator::Tcg,
                 arrives: false,
+                speedup: Speedup::None,
+                vhost_net: false,
             };
             let line = format!(
                 "echo quit | {} -machine pc-q35-7.2,memory-backend=ram -cpu {} -m {memory}M -nodefaults -display none -S \
@@ -403,6 +429,8 @@ mod tests {
                 uefi: None,
                 accelerator,
                 arrives: false,
+                speedup: Speedup::None,
+                vhost_net: false,
             };
             assert_eq!(setup.processor().contains("hv-stimer=on"), expected);
         }
@@ -425,6 +453,8 @@ mod tests {
                 uefi: None,
                 accelerator: Accelerator::Tcg,
                 arrives: false,
+                speedup: Speedup::None,
+                vhost_net: false,
             };
             let words = setup.arguments();
             let is_local = words.iter().any(|word| word == "base=localtime");

@@ -95,7 +95,7 @@ impl Guest<'_> {
         let mut taps = BTreeMap::new();
         for card in &self.machine.cards {
             let tap = self.tap(card.number);
-            tap::create(&tap, self.user()).await?;
+            tap::create(&tap, self.user(), vm::nic::queues(self.machine, card)).await?;
             tap::connect(&tap, card).await?;
             taps.insert(card.number, tap);
         }

@@ -87,6 +87,20 @@ impl Guest<'_> {
         let Some(whose) = whose else { return Ok(false) };
         host.ended.forget(self.place);
         host.family(self.place).kill().await?;
+        // QEMU ignores the result of its last flush. The guest must not resume on a disk that has lost its writes.
+        for drive in self
+            .machine
+            .drives
+            .iter()
+            .filter(|drive| !drive.reservations)
+        {
+            let resource = drive.on.clone();
+            let place = cluster::Place {
+                resource,
+                ..self.place.clone()
+            };
+            crate::disk::look(&place, &host.disks).await?;
+        }
         memory::confirm((&self.directory(host), &served), &whose).await?;
         // Without this, a later kill would report the memory as lost.
         let _ = host.records.add(self.place, |record| {

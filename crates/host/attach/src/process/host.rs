@@ -6,15 +6,16 @@ mod ublk;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use export::fuse::{self, Handover, Mount};
 use export::loopdev::{self, Binding};
-use export::{Volume, nbd};
+use export::{Volume, nbd, vhost_user};
 use initiator::Lun;
 
 pub(super) use self::ublk::{UblkHost, raise as raise_ublk};
 pub(crate) use self::ublk::{clean as clean_ublk, is_left as ublk_is_left};
+use super::guarded::Guarded;
 use crate::disks;
 use crate::limits;
 
@@ -54,6 +55,7 @@ impl Trouble {
 
 const FUSE_STEP: &str =
     "run the service as root and make sure that /dev/fuse exists (`modprobe fuse`)";
+const SOCKET_STEP: &str = "check that the attachment's directory is writable and has free space";
 const WRITTEN_STEP: &str = "check the paths with `sanctum initiator sessions`, then try again";
 const LOOP_STEP: &str =
     "run the service as root and make sure that loop devices are available (`modprobe loop`)";
@@ -70,6 +72,10 @@ pub(super) enum Host {
         socket: PathBuf,
         /// Ends it.
         handle: nbd::Handle,
+        /// The exported volume.
+        volume: Arc<Guarded>,
+        /// Why the vhost-user export beside it has failed.
+        failure: Arc<OnceLock<String>>,
     },
 }
 
@@ -93,6 +99,17 @@ impl Host {
         }
     }
 
+    /// Why a VM's requests are no longer served.
+    pub(super) fn failure(&self) -> Option<&str> {
+        match self {
+            Self::Nbd { volume, .. } if volume.has_lost_writes() => {
+                Some("a flush failed, so the SAN may have lost writes that it had acknowledged")
+            }
+            Self::Nbd { failure, .. } => failure.get().map(String::as_str),
+            Self::Loop(_) | Self::Ublk(_) => None,
+        }
+    }
+
     /// The block device.
     pub(super) fn device(&self) -> Option<PathBuf> {
         match self {
@@ -112,10 +129,10 @@ impl Host {
     }
 }
 
-/// Serves the unit on an NBD socket.
+/// Serves the unit on an NBD socket, and on a vhost-user socket for a VM.
 pub(super) fn raise_nbd(
     directory: &Path,
-    volume: Arc<impl Volume>,
+    volume: Arc<Guarded>,
     name: &str,
 ) -> Result<Host, Trouble> {
     let socket = directory.join(NBD);
@@ -124,20 +141,29 @@ pub(super) fn raise_nbd(
         name: name.to_owned(),
         limits: nbd::Limits::default(),
     };
-    let server = nbd::Server::bind(options, volume);
-    let server = server.map_err(|error| {
-        Trouble::new(
-            &error,
-            "check that the attachment's directory is writable and has free space",
-        )
-    })?;
-    let handle = server.handle();
+    let unbound = |error| Trouble::new(&error, SOCKET_STEP);
+    let nbd = nbd::Server::bind(options, Arc::clone(&volume)).map_err(unbound)?;
+    let vhost = vhost_user::Server::bind(&directory.join(crate::VHOST_USER_SOCKET), &nbd)
+        .map_err(unbound)?;
+    let failure = Arc::<OnceLock<String>>::default();
+    let host = Host::Nbd {
+        socket,
+        handle: nbd.handle(),
+        volume,
+        failure: Arc::clone(&failure),
+    };
     boxed::spawn(async move {
-        if let Err(error) = server.serve().await {
+        if let Err(error) = nbd.serve().await {
             tracing::error!(%error, "the NBD export failed");
         }
     });
-    Ok(Host::Nbd { socket, handle })
+    boxed::spawn(async move {
+        if let Err(error) = vhost.serve().await {
+            tracing::error!(%error, "the vhost-user export failed");
+            failure.get_or_init(|| error.to_string());
+        }
+    });
+    Ok(host)
 }
 
 /// Serves the unit as a file and puts a loop device on it; from a predecessor's device if there is

@@ -145,14 +145,11 @@ async fn raise(
     let turn = shared.changing.lock().await;
     let waited_for = predecessor.is_some() || ublk_is_left(&shared.directory);
     let wanted = &shared.wanted;
-    let guarded = Arc::new(Guarded::new(shared.lun.clone(), wanted.read_only));
+    let guarded = Arc::new(Guarded::new(shared.lun.clone(), wanted));
     let raised = match wanted.way {
         Way::Fuse => host::raise_loop(&shared.directory, &shared.lun, predecessor).await,
         Way::Ublk => host::raise_ublk(&shared.directory, &shared.lun).await,
-        Way::Nbd if wanted.read_only || wanted.temporary => {
-            host::raise_nbd(&shared.directory, Arc::clone(&guarded), &wanted.id)
-        }
-        Way::Nbd => host::raise_nbd(&shared.directory, Arc::new(shared.lun.clone()), &wanted.id),
+        Way::Nbd => host::raise_nbd(&shared.directory, Arc::clone(&guarded), &wanted.id),
         other => Err(Trouble {
             what: format!(
                 "an attach process does not support the attach method {}",
@@ -377,6 +374,13 @@ impl Shared {
                 tracing::error!(%fence, "fenced");
                 self.note_fence(fence.to_string()).await;
             }
+            LunEvent::Deferred { code } => {
+                tracing::warn!(code, "the target may have lost unflushed writes");
+                if let Some(Host::Nbd { volume, .. }) = self.live().host.as_deref() {
+                    let volume = Arc::clone(volume);
+                    boxed::spawn(async move { volume.check_for_loss().await });
+                }
+            }
             event => tracing::info!(?event, "heard"),
         }
     }
@@ -600,6 +604,11 @@ impl Shared {
         };
         let silent = live.silent.map_or(Duration::ZERO, |since| since.elapsed());
         let lost = live.host.as_deref().is_some_and(|host| !host.is_there());
+        if let Some(failure) = live.host.as_deref().and_then(Host::failure)
+            && self.lun.fenced().is_none()
+        {
+            return Status::new(State::Failed, way).because(failure, again);
+        }
         match (self.lun.fenced(), &live.failed, &live.host) {
             _ if lost => Status::new(State::Failed, way).because(
                 "another program removed the block device",

@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::engine::{Command, Engine, Event, Fatal, Request};
 use super::input::Input;
+use super::registry::Membership;
 use super::replies::Replies;
 use super::server::Shared;
 use super::wire::Errno;
@@ -41,16 +42,10 @@ enum End {
 pub(super) async fn run<V: Volume>(
     shared: Arc<Shared<V>>,
     stream: Fd,
-    id: u64,
     stop: watch::Receiver<bool>,
 ) {
     widen(&stream);
-    let gone = shared.registry.enter(id, Arc::clone(&stream));
-    // Were this future dropped, the entry goes with it.
-    let leave = Leave {
-        shared: Arc::clone(&shared),
-        id,
-    };
+    let membership = shared.registry.enter(Arc::clone(&stream), true);
     // Dropping either end of this channel ends the other side.
     let (mut running, ended) = oneshot::channel::<()>();
     let volume = Arc::clone(&shared.volume);
@@ -62,15 +57,15 @@ pub(super) async fn run<V: Volume>(
             requests: Arc::new(Semaphore::new(shared.limits.connection_requests)),
             bytes: Arc::new(Semaphore::new(shared.limits.connection_bytes)),
             replies: &replies,
-            gone,
+            gone: membership.gone.clone(),
             stop,
             shared,
-            id,
+            id: membership.id,
         };
         tokio::select! {
             biased;
             () = running.closed() => {}
-            () = replies.drive(reader.run(&io, leave)) => {}
+            () = replies.drive(reader.run(&io, membership)) => {}
         }
     }));
     let _ = ended.await;
@@ -81,17 +76,6 @@ fn widen(stream: &Fd) {
     let bytes = limits::NBD_SOCKET_BYTES;
     if sockopt::set_socket_send_buffer_size_force(stream, bytes).is_err() {
         let _ = sockopt::set_socket_send_buffer_size(stream, bytes);
-    }
-}
-
-struct Leave<V> {
-    shared: Arc<Shared<V>>,
-    id: u64,
-}
-
-impl<V> Drop for Leave<V> {
-    fn drop(&mut self) {
-        self.shared.registry.left(self.id);
     }
 }
 
@@ -108,12 +92,12 @@ struct Reader<'a, V> {
 }
 
 impl<V: Volume> Reader<'_, V> {
-    async fn run(mut self, io: &Io, leave: Leave<V>) {
+    async fn run(mut self, io: &Io, membership: Membership) {
         let end = self.serve(io).await;
         tracing::debug!(id = self.id, reason = %end, "NBD connection closed");
         self.shared.registry.leaving(self.id);
         self.replies.completed().await;
-        drop(leave);
+        drop(membership);
         tokio::select! {
             () = self.replies.sent() => {}
             () = io.sleep(limits::NBD_FAREWELL_TIME_MAX) => {}

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 use std::os::fd::AsFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ring::Fd;
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -14,20 +15,40 @@ struct Entry {
     gone: watch::Sender<bool>,
     /// The connection takes no more requests; it leaves once those in flight have ended.
     leaving: bool,
+    /// The client connects again if the connection ends.
+    reconnects: bool,
+}
+
+/// A connection's entry. Drop it when the connection's requests have completed.
+pub(crate) struct Membership {
+    registry: Arc<Registry>,
+    pub(crate) id: u64,
+    /// Turns true when the client has disconnected.
+    pub(crate) gone: watch::Receiver<bool>,
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.registry.entries().remove(&self.id);
+        let departures = &self.registry.departures;
+        departures.send_modify(|count| *count = count.wrapping_add(1));
+    }
 }
 
 /// The connections of one server.
-pub(super) struct Registry {
+pub(crate) struct Registry {
     entries: Mutex<HashMap<u64, Entry>>,
     /// Changes whenever a connection leaves.
     departures: watch::Sender<u64>,
+    next_id: AtomicU64,
 }
 
 impl Registry {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             entries: Mutex::default(),
             departures: watch::Sender::new(0),
+            next_id: AtomicU64::new(1),
         }
     }
 
@@ -37,47 +58,45 @@ impl Registry {
     }
 
     /// Connections that have not left.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.entries().len()
     }
 
-    /// Enters a connection; the receiver turns true when its client is found gone.
-    pub(super) fn enter(&self, id: u64, stream: Fd) -> watch::Receiver<bool> {
+    /// Enters a connection.
+    pub(crate) fn enter(self: &Arc<Self>, stream: Fd, reconnects: bool) -> Membership {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (gone, receiver) = watch::channel(false);
         let entry = Entry {
             stream,
             gone,
             leaving: false,
+            reconnects,
         };
         self.entries().insert(id, entry);
-        receiver
+        Membership {
+            registry: Arc::clone(self),
+            id,
+            gone: receiver,
+        }
     }
 
-    /// No connection takes any more requests. Who comes back waits for what they have begun, as for that of a client that has
-    /// gone.
-    pub(super) fn part(&self) {
-        for entry in self.entries().values_mut() {
+    /// Ends the connections whose clients reconnect. A new connection waits for the requests that they have begun.
+    pub(crate) fn part(&self) {
+        for entry in self.entries().values_mut().filter(|entry| entry.reconnects) {
             entry.leaving = true;
             entry.gone.send_replace(true);
         }
     }
 
     /// The connection takes no more requests.
-    pub(super) fn leaving(&self, id: u64) {
+    pub(crate) fn leaving(&self, id: u64) {
         if let Some(entry) = self.entries().get_mut(&id) {
             entry.leaving = true;
         }
     }
 
-    /// All that the connection began has ended.
-    pub(super) fn left(&self, id: u64) {
-        self.entries().remove(&id);
-        self.departures
-            .send_modify(|count| *count = count.wrapping_add(1));
-    }
-
     /// Waits until no connection but `id` still does work of a client that has gone.
-    pub(super) async fn settle(&self, id: u64) {
+    pub(crate) async fn settle(&self, id: u64) {
         let mut departures = self.departures.subscribe();
         while self.any_departing(id) {
             if departures.changed().await.is_err() {
@@ -120,15 +139,14 @@ mod tests {
 
     #[tokio::test]
     async fn who_is_parted_is_waited_for() {
-        let registry = Registry::new();
+        let registry = Arc::new(Registry::new());
         let [(one, _theirs), (other, _others)] = [(); 2].map(|()| UnixStream::pair().unwrap());
-        let mut gone = registry.enter(1, Fd::new(one.into()));
+        let first = registry.enter(Fd::new(one.into()), true);
+        let lasting = registry.enter(Fd::new(other.into()), false);
         registry.part();
-        assert!(*gone.borrow_and_update());
-        let later = registry.enter(2, Fd::new(other.into()));
-        assert!(!*later.borrow());
-        assert!(registry.any_departing(2));
-        registry.left(1);
-        registry.settle(2).await;
+        assert!(*first.gone.borrow() && !*lasting.gone.borrow());
+        assert!(registry.any_departing(lasting.id));
+        drop(first);
+        registry.settle(lasting.id).await;
     }
 }

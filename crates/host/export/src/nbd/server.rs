@@ -61,14 +61,14 @@ pub enum ServeError {
 }
 
 /// What the connections of one server share.
-pub(super) struct Shared<V> {
-    pub(super) volume: Arc<V>,
-    pub(super) name: String,
-    pub(super) limits: Limits,
-    pub(super) requests: Arc<Semaphore>,
-    pub(super) bytes: Arc<Semaphore>,
-    pub(super) pool: Pool,
-    pub(super) registry: Registry,
+pub(crate) struct Shared<V> {
+    pub(crate) volume: Arc<V>,
+    pub(crate) name: String,
+    pub(crate) limits: Limits,
+    pub(crate) requests: Arc<Semaphore>,
+    pub(crate) bytes: Arc<Semaphore>,
+    pub(crate) pool: Pool,
+    pub(crate) registry: Arc<Registry>,
 }
 
 /// An NBD server with one export.
@@ -76,8 +76,8 @@ pub struct Server<V> {
     options: Options,
     socket: Socket,
     listener: std::os::unix::net::UnixListener,
-    shared: Arc<Shared<V>>,
-    stop: Arc<watch::Sender<bool>>,
+    pub(crate) shared: Arc<Shared<V>>,
+    pub(crate) stop: Arc<watch::Sender<bool>>,
 }
 
 impl<V> std::fmt::Debug for Server<V> {
@@ -113,7 +113,7 @@ impl Handle {
         (self.count)()
     }
 
-    /// Ends all connections once what they have begun has ended. Clients come back: that is when they learn of another size.
+    /// Ends all NBD connections once what they have begun has ended. Clients come back: that is when they learn of another size.
     pub fn part(&self) {
         (self.part)();
     }
@@ -147,7 +147,7 @@ impl<V: Volume> Server<V> {
                 bytes_max: options.limits.bytes.saturating_mul(2),
                 idle_bytes_max: limits::NBD_IDLE_BYTES_MAX,
             }),
-            registry: Registry::new(),
+            registry: Arc::new(Registry::new()),
         };
         Ok(Self {
             options,
@@ -178,7 +178,6 @@ impl<V: Volume> Server<V> {
         let listener = UnixListener::from_std(self.listener).map_err(failed)?;
         let mut stop = self.stop.subscribe();
         let mut connections = JoinSet::new();
-        let mut id = 0_u64;
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -187,10 +186,9 @@ impl<V: Volume> Server<V> {
             };
             match accepted.and_then(|(stream, _)| stream.into_std()) {
                 Ok(stream) if connections.len() < self.options.limits.connections => {
-                    id = id.wrapping_add(1);
                     let shared = Arc::clone(&self.shared);
                     let stop = self.stop.subscribe();
-                    connections.spawn(connection::run(shared, Arc::new(stream.into()), id, stop));
+                    connections.spawn(connection::run(shared, Arc::new(stream.into()), stop));
                 }
                 Ok(_) => tracing::warn!("NBD connection refused: too many connections"),
                 Err(error) => {

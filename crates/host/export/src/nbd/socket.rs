@@ -48,7 +48,7 @@ pub enum BindError {
 /// A bound socket and the lock that makes it ours. Dropping it removes the socket, if it is still
 /// ours; the lock file stays, because removing it would let two servers hold two locks.
 #[derive(Debug)]
-pub(super) struct Socket {
+pub(crate) struct Socket {
     path: PathBuf,
     identity: (u64, u64),
     _lock: File,
@@ -56,7 +56,7 @@ pub(super) struct Socket {
 
 impl Socket {
     /// Locks the path, removes what a dead server left, and listens.
-    pub(super) fn bind(path: &Path) -> Result<(Self, UnixListener), BindError> {
+    pub(crate) fn bind(path: &Path) -> Result<(Self, UnixListener), BindError> {
         let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(BindError::Path(path.to_owned()));
         };
@@ -86,7 +86,7 @@ impl Drop for Socket {
         let same = std::fs::symlink_metadata(&self.path)
             .is_ok_and(|metadata| (metadata.dev(), metadata.ino()) == self.identity);
         if same && let Err(error) = std::fs::remove_file(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove the NBD socket");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the socket");
         }
     }
 }

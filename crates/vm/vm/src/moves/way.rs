@@ -82,7 +82,7 @@ pub(super) async fn agree(
         false => None,
     };
     let tune = Tune {
-        downtime_limit: Some(limits::STANDSTILL),
+        downtime_limit: Some(limits::STANDSTILL_FIRST),
         max_bandwidth: Some(way.rate),
         max_postcopy_bandwidth: way.post_copy.then_some(way.rate),
         multifd_channels: (connections > 1).then_some(connections),

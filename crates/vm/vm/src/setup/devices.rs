@@ -4,7 +4,9 @@ use cluster::limits::SATA_PORTS;
 use cluster::machine::{Bus, Card, HOT_PLUG, Machine, NicModel};
 use serde_json::{Value, json};
 
-use super::{Served, Setup, Words, at, drive_id, nbd, node_name, places};
+use super::{IO_THREAD, Served, Setup, Words, at, drive_id, nbd, node_name, places};
+use crate::disk_path::Speedup;
+use crate::nic;
 
 /// The PCI bridge for virtio disks and NICs, and its slot. The root bus of q35 has no hot-plug.
 const BRIDGE: &str = "hotplug";
@@ -19,6 +21,10 @@ const ROM_BYTES: u64 = 512 << 10;
 impl Setup<'_> {
     pub(super) fn add_disks(&self, all: &mut Words) {
         let machine = self.machine;
+        let io_thread = self.speedup >= Speedup::IoThread;
+        if io_thread {
+            all.add("-object", format!("iothread,id={IO_THREAD}"));
+        }
         if machine.hardware >= Some(HOT_PLUG) {
             // Hot-plug uses ACPI, but OVMF reserves windows only for a bridge with a hot-plug controller (SHPC).
             all.device(&json!({"driver": "pci-bridge", "id": BRIDGE, "addr": at(BRIDGE_SLOT, 0), "chassis_nr": 1,
@@ -39,21 +45,36 @@ impl Setup<'_> {
         for drive in &machine.drives {
             if let Some(served) = self.disks.get(&drive.number) {
                 all.block(&disk_node(&node_name(drive.number), drive.bus, served));
-                all.device(&drive_device(machine, drive.number, drive.bus, true));
+                all.device(&drive_device(
+                    machine,
+                    drive.number,
+                    drive.bus,
+                    true,
+                    io_thread,
+                ));
             }
         }
         for number in machine
             .cdroms()
             .filter(|number| machine.drive(*number).is_none())
         {
-            all.device(&drive_device(machine, number, Bus::Optical, false));
+            all.device(&drive_device(
+                machine,
+                number,
+                Bus::Optical,
+                false,
+                io_thread,
+            ));
         }
     }
 
     pub(super) fn add_cards(&self, all: &mut Words) {
         for card in &self.machine.cards {
             if let Some(tap) = self.taps.get(&card.number) {
-                all.add("-netdev", netdev(card.number, tap).to_string());
+                all.add(
+                    "-netdev",
+                    nic::netdev(self.machine, card, tap, self.vhost_net).to_string(),
+                );
                 all.device(&nic_device(self.machine, card));
             }
         }
@@ -61,11 +82,22 @@ impl Setup<'_> {
 }
 
 pub(crate) fn disk_node(name: &str, bus: Bus, served: &Served) -> Value {
-    json!({"driver": "raw", "node-name": name, "file": nbd(served), "read-only": bus == Bus::Optical,
+    raw_node(name, bus, &nbd(served))
+}
+
+/// The node of a disk. `child` is the definition or the name of the node below it.
+pub(crate) fn raw_node(name: &str, bus: Bus, child: &Value) -> Value {
+    json!({"driver": "raw", "node-name": name, "file": child, "read-only": bus == Bus::Optical,
            "discard": "unmap", "cache": {"direct": true, "no-flush": false}})
 }
 
-pub(crate) fn drive_device(machine: &Machine, number: u8, bus: Bus, has_medium: bool) -> Value {
+pub(crate) fn drive_device(
+    machine: &Machine,
+    number: u8,
+    bus: Bus,
+    has_medium: bool,
+    io_thread: bool,
+) -> Value {
     let (node, optical) = (node_name(number), bus == Bus::Optical);
     let turn = machine.boot_index(number, bus);
     // A disk error pauses the guest: the VM may have migrated, and the guest must not see the fence.
@@ -75,6 +107,9 @@ pub(crate) fn drive_device(machine: &Machine, number: u8, bus: Bus, has_medium: 
     }
     if bus == Bus::Virtio {
         device["driver"] = "virtio-blk-pci".into();
+        if io_thread {
+            device["iothread"] = IO_THREAD.into();
+        }
         return in_slot(machine, device, at(places::DRIVES, number));
     }
     device["driver"] = if optical { "ide-cd" } else { "ide-hd" }.into();
@@ -101,10 +136,6 @@ pub(crate) fn netdev_id(number: u8) -> String {
     format!("plug{number}")
 }
 
-pub(crate) fn netdev(number: u8, tap: &str) -> Value {
-    json!({"type": "tap", "id": netdev_id(number), "ifname": tap, "script": "no", "downscript": "no"})
-}
-
 pub(crate) fn nic_device(machine: &Machine, card: &Card) -> Value {
     let (driver, rom) = match card.model {
         NicModel::Virtio => ("virtio-net-pci", "efi-virtio.rom"),
@@ -124,6 +155,13 @@ pub(crate) fn nic_device(machine: &Machine, card: &Card) -> Value {
         for feature in ["host_uso", "guest_uso4", "guest_uso6"] {
             device[feature] = false.into();
         }
+    }
+    if nic::can_use_vhost_net(machine, card) {
+        // The vhost-net of older kernels lacks this feature.
+        device["queue_reset"] = false.into();
+    }
+    if let queues @ 2.. = nic::queues(machine, card) {
+        (device["mq"], device["vectors"]) = (true.into(), (2 * queues + 2).into());
     }
     in_slot(machine, device, at(places::CARDS, card.number))
 }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use api::cluster::RoleText;
-use api::machine::{Ask, Bus, Guest, GuestState, Machine, MachineView, Waits};
+use api::machine::{Ask, Bus, Guest, GuestState, Machine, MachineView, Transport, Waits};
 use clap::Subcommand;
 
 use self::selection::Vms;
@@ -484,6 +484,17 @@ fn of_guest(guest: &Guest) -> Vec<(&'static str, String)> {
             ("IP addresses", listed(&addresses, "none")),
         ]);
     }
+    fields.extend(guest.disk_paths.iter().map(|path| {
+        let transport = match path.transport {
+            Transport::VhostUser => "vhost-user",
+            Transport::Nbd => "NBD",
+            Transport::Iscsi => "QEMU's iSCSI",
+        };
+        (
+            "disk path",
+            format!("disk {}: {transport} ({})", path.disk, path.why),
+        )
+    }));
     if guest.attended {
         fields.push(("serial console", "in use".to_owned()));
     }

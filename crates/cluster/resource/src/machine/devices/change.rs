@@ -103,6 +103,7 @@ impl Host {
                 self.kill(&place).await?;
             }
         }
+        self.use_vhost_user(&vm.place).await;
         Ok(())
     }
 
@@ -259,7 +260,12 @@ impl Work<'_> {
         let (mut monitor, _turn) = self.monitor().await?;
         let name = self.vm.tap(card.number);
         self.record_nic(card)?;
-        tap::create(&name, self.vm.user()).await?;
+        tap::create(
+            &name,
+            self.vm.user(),
+            vm::nic::queues(self.vm.machine, card),
+        )
+        .await?;
         tap::reconnect(&name, card).await?;
         Ok(hotplug::add_nic(&mut monitor, self.vm.machine, card, &name).await?)
     }
@@ -322,8 +328,13 @@ impl Work<'_> {
         if let Some(volume) = orders.and_then(|orders| orders.disk.volume) {
             self.grow(volume.size).await?;
         }
+        let source = self.vm.served().remove(&self.old_number()?);
+        let source =
+            source.ok_or_else(|| Trouble::Senseless("the VM has no such disk".to_owned()))?;
         let (mut monitor, mut turn) = self.monitor().await?;
-        mirror.start(&mut monitor, &target, bandwidth).await?;
+        mirror
+            .start(&mut monitor, &source, &target, bandwidth)
+            .await?;
         loop {
             match mirror.advance(&mut monitor).await? {
                 Status::Copying(done, total) => progress(done, total),

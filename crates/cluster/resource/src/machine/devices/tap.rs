@@ -30,22 +30,12 @@ fn port_address(guest: &str) -> String {
 }
 
 /// Creates a tap interface for a VM's user, unless it exists.
-pub(super) async fn create(tap: &str, user: User) -> Result<(), Trouble> {
+pub(super) async fn create(tap: &str, user: User, queues: u16) -> Result<(), Trouble> {
     if !exists(tap) {
-        run(
-            "ip",
-            &[
-                "tuntap",
-                "add",
-                "dev",
-                tap,
-                "mode",
-                "tap",
-                "user",
-                &user.id().to_string(),
-            ],
-        )
-        .await?;
+        let user = user.id().to_string();
+        let mut arguments = vec!["tuntap", "add", "dev", tap, "mode", "tap", "user", &user];
+        arguments.extend((queues > 1).then_some("multi_queue"));
+        run("ip", &arguments).await?;
     }
     Ok(())
 }

@@ -66,6 +66,7 @@ pub(super) const MACHINE: &[Key] = &[
     ("graphics", "screen"),
     same("local-time"),
     same("hyperv"),
+    same("private-memory"),
     same("generation-id"),
     same("template"),
     same("empty-cdroms"),

@@ -95,6 +95,7 @@ impl Random {
             "hardware": [null, 0, 1],
             "secure-boot": [true, false],
             "hyperv": [true, false],
+            "private-memory": [true, false],
             "template": [true, false],
             "generation-id": [null, "0a0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d"],
             "empty-cdroms": [null, [1, 5]],

@@ -84,6 +84,7 @@ fn blank(identity: String) -> Machine {
         secure_boot: false,
         tpm: None,
         hyperv: false,
+        private_memory: false,
         generation_id: None,
         template: false,
         empty_cdroms: [].into(),

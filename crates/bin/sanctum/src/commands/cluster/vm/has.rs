@@ -63,6 +63,11 @@ pub(in super::super) fn told_machine(role: &RoleText) -> Vec<(&'static str, Stri
     fields.extend(revision.map(|number| ("hardware", format!("revision {number}"))));
     let kept = machine.memory_on.as_ref();
     fields.extend(kept.map(|on| ("state disk", disk(on))));
+    fields.extend(
+        machine
+            .private_memory
+            .then(|| ("private memory", "on".to_owned())),
+    );
     if machine.local_time {
         fields.push(("clock", "local time".to_owned()));
     }

@@ -67,6 +67,9 @@ struct Changes {
     /// Set the hardware clock to local time instead of UTC, as Windows expects
     #[arg(long, value_name = "on|off", value_parser = on_off)]
     local_time: Option<bool>,
+    /// Do not share the memory with the disks' processes; allows page merging (KSM), but makes disks slower
+    #[arg(long, value_name = "on|off", value_parser = on_off)]
+    private_memory: Option<bool>,
     /// Boot with UEFI instead of BIOS; `off` also detaches the EFI disk
     #[arg(long, value_name = "on|off", value_parser = on_off)]
     uefi: Option<bool>,
@@ -148,6 +151,7 @@ impl Changes {
         machine.processors = self.processors.unwrap_or(machine.processors);
         machine.screen = self.screen.unwrap_or(machine.screen);
         machine.local_time = self.local_time.unwrap_or(machine.local_time);
+        machine.private_memory = self.private_memory.unwrap_or(machine.private_memory);
         if let Some(BootOrder(order)) = &self.boot {
             machine.boot.clone_from(order);
         }
