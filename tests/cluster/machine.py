@@ -17,6 +17,7 @@ import uuid
 from collections.abc import Sequence
 from pathlib import Path
 
+from guest import newer_qemu
 from harness import cli, programs, wait
 from harness.cli import Cli, CommandFailed
 from harness.runner import Skip
@@ -119,6 +120,8 @@ class Machine:
 
         wait.until(f"{self.label} boots", is_up, _HANG)
         said.close()
+        if os.environ.get("SANCTUM_QEMU") == "10":
+            self.run(newer_qemu.install_command())
         return self.node
 
     def power_off(self) -> None:

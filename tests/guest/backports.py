@@ -1,6 +1,6 @@
-"""A second, newer kernel and QEMU: those of Debian's backports, from the same mirror that this machine's apt uses.
+"""Packages of Debian's backports and of Debian 13, from the same mirror that this machine's apt uses.
 
-Debian 12's own kernel has no ublk driver; its QEMU copies the memory of an emulated guest only while that stands still. The
+Debian 12's own kernel has no ublk driver. The
 packages are unpacked, not installed, and their list is kept beside them, so that apt's own state is left alone; the mirror
 is read from apt's configuration, never assumed.
 """
@@ -115,20 +115,10 @@ def next_release(cache: Path, packages: list[str]) -> Path:
 
     def names() -> list[str]:
         words = ["install", "--simulate", "--no-install-recommends", "-o", "Dir::State::status=/dev/null", *packages]
-        return [f"{name}/trixie" for name in re.findall(r"^Inst ((?:lib|ceph|zlib)\S+)", _apt("apt-get", cache, *words), re.MULTILINE)]
+        return [f"{name}/trixie" for name in re.findall(r"^Inst ((?:lib|ceph|zlib|qemu|seabios|ipxe)\S+)", _apt("apt-get", cache, *words), re.MULTILINE)]
 
     _once(cache, names, "trixie")
     return cache
-
-
-def qemu(cache: Path) -> Path:
-    """The program `qemu-system-x86_64` in `cache`; it finds its own firmware."""
-    _once(cache, lambda: ["qemu-system-x86", "qemu-system-common", "qemu-system-data"])
-    program = cache / "usr/bin/qemu-system-x86_64"
-    done = subprocess.run([str(program), "--version"], capture_output=True, text=True, timeout=30, check=False)
-    if done.returncode != 0:
-        raise Unavailable(f"the newer QEMU does not run here: {done.stderr.strip()[-300:]}")
-    return program
 
 
 def ensure(cache: Path, option: str) -> Kernel:

@@ -8,6 +8,7 @@ have all the time: nobody fences.
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import re
 import socket
@@ -33,8 +34,8 @@ DISK, ADDRESS = "by-hand", f"{NETS[PUBLIC]}.61"
 _HARDWARE, _TAP = "52:54:00:77:00:61", "by-hand"
 #: Where a node waits for its memory.
 _PORT = 4444
-#: For how many milliseconds it may stand still: as the cluster says, too.
-_STANDSTILL = 100
+#: The downtime limits in milliseconds, as in the cluster: at first, and from this pass on.
+_FIRST_LIMIT, _LATER_LIMIT, _LATER_PASS = 20, 100, 6
 
 
 class Qemu:
@@ -76,6 +77,13 @@ class Qemu:
         self._process.wait(HANG)
 
 
+@functools.cache
+def _dh_group() -> str:
+    """Without a group, QEMU takes seconds to make one."""
+    words = ["openssl", "genpkey", "-genparam", "-algorithm", "DH", "-pkeyopt", "group:ffdhe2048"]
+    return subprocess.run(words, capture_output=True, text=True, timeout=60, check=True).stdout
+
+
 def _started(place: Site) -> list[str]:
     """The words with which the cluster has started its own machine, which has not moved yet."""
     node = owner(place, NAME).node
@@ -83,8 +91,12 @@ def _started(place: Site) -> list[str]:
     for number in node.pids():
         words = Path(f"/proc/{number}/cmdline").read_text(errors="replace").split("\0")[:-1]
         if words and "qemu-system" in words[0]:
-            # Its guest runs as soon as it can.
-            return [word for word in words if word != "-S"]
+            # Its guest runs as soon as it can, and has private memory.
+            if "memory-backend=pc.ram" in words:
+                end = words.index("memory-backend=pc.ram") + 1
+                del words[end - 4 : end]
+            # The node's QEMU is a script, which adds the words before the name.
+            return ["qemu-system-x86_64", *(word for word in words[words.index("-name") :] if word != "-S")]
     raise AssertionError("the cluster's machine does not run")
 
 
@@ -122,12 +134,24 @@ class ByHand(Guest):
             process = subprocess.Popen(node.words(words, enter), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         return Qemu(process, directory / "monitor.sock")
 
-    def hop(self) -> Hop:
+    def _encrypt(self, qemu: Qemu, node: Machine, endpoint: str) -> None:
+        """Gives a QEMU a pre-shared TLS key, as the cluster does."""
+        (node.srv / "keys.psk").write_text(f"qemu:{'5a' * 32}\n")
+        (node.srv / "dh-params.pem").write_text(_dh_group())
+        name = f"key{self._count}"
+        qemu.ask("object-add", qom_type="tls-creds-psk", id=name, dir="/srv", endpoint=endpoint)
+        qemu.ask("migrate-set-parameters", tls_creds=name)
+
+    def hop(self, encrypted: bool = False) -> Hop:
         """Moves it to the other node."""
         there = next(node for node in self.place.nodes if node is not self._here)
         uri, begin = f"tcp:{self.place.address(there, PRIVATE)}:{_PORT}", time.time()
-        arrives = self._start(there, "-incoming", uri)
-        self.qemu.ask("migrate-set-parameters", max_bandwidth=0, downtime_limit=_STANDSTILL)
+        arrives = self._start(there, "-incoming", "defer")
+        self.qemu.ask("migrate-set-parameters", max_bandwidth=0, downtime_limit=_FIRST_LIMIT, tls_creds="")
+        if encrypted:
+            self._encrypt(arrives, there, "server")
+            self._encrypt(self.qemu, self._here, "client")
+        arrives.ask("migrate-incoming", uri=uri)
         self.qemu.ask("migrate", uri=uri)
         over = ("completed", "failed", "cancelled")
         state = wait.until("it has moved", lambda: self._state(over), HANG, 0.005)
@@ -137,7 +161,10 @@ class ByHand(Guest):
         return self.judge(begin)
 
     def _state(self, wanted: tuple[str, ...]) -> str:
-        state = str(self.qemu.ask("query-migrate")["status"])
+        progress = self.qemu.ask("query-migrate")
+        state = str(progress["status"])
+        if state == "active" and progress["ram"]["dirty-sync-count"] >= _LATER_PASS:
+            self.qemu.ask("migrate-set-parameters", downtime_limit=_LATER_LIMIT)
         return state if state in wanted else ""
 
     @contextlib.contextmanager

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import math
 import os
 import statistics
-import subprocess
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -20,10 +18,10 @@ from cluster.judge import image_of
 from cluster.machine import Machine
 from cluster.scene import told
 from cluster.site import NETS, PUBLIC, Site, site
-from guest import backports, setting
+from guest import newer_qemu, setting
 from harness import wait
 from harness.model import MIB
-from harness.runner import Context, Skip, expect, expect_equal
+from harness.runner import Context, expect, expect_equal
 from machines import beats
 from machines.beats import Beats, Heard
 from machines.bootable import beginning, initramfs
@@ -39,25 +37,12 @@ BEHIND = 32 * MIB // BLOCK
 _CHANGED, PAGES = 32, 64
 #: The guest writes some hundred records a second, and has to have room for all hops; what it does not write takes none.
 SIZE = 8192 * MIB
-#: Where a node has its QEMU.
-_QEMU = "/usr/bin/qemu-system-x86_64"
 HANG = 90.0
 
 
-@functools.cache
-def _newer_qemu() -> Path:
-    try:
-        return backports.qemu(setting.CACHE / "qemu-backports")
-    except (backports.Unavailable, subprocess.SubprocessError, OSError) as reason:
-        raise Skip(f"no newer QEMU: {reason}") from None
-
-
 def give_newer_qemu(node: Machine) -> None:
-    """From now on, until it is switched off, a node starts the QEMU of Debian's backports."""
-    program = node.srv / "qemu"
-    program.write_text(f'#!/bin/sh\nexec {_newer_qemu()} "$@"\n')
-    program.chmod(0o755)
-    node.run(["mount", "--bind", "/srv/qemu", _QEMU])
+    """From now on, until it is switched off, a node starts the QEMU of Debian 13."""
+    node.run(newer_qemu.install_command())
 
 
 @dataclass(frozen=True)

@@ -27,6 +27,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from harness import programs  # noqa: E402
 from perf import (  # noqa: E402
     backups,
+    blackout,
     branch_latency,
     branch_proxy,
     ceph_gateways,
@@ -90,12 +91,18 @@ def _select(options: argparse.Namespace, names: list[str], whole: dict[str, Meas
 
 def whole_san(options: argparse.Namespace) -> dict[str, Measuring]:
     """All parts of the SAN."""
-    return _select(options, list(PARTS), {"nbd": vm_disks.measure})
+    return _select(options, list(PARTS), {"disks": vm_disks.measure})
 
 
 def summary(options: argparse.Namespace) -> dict[str, Measuring]:
     """The main figures of all systems."""
-    whole = {"nbd": vm_disks.measure, "latency": branch_latency.measure, "failover": failover.measure, "fill": snapshots.measure_fill}
+    whole = {
+        "disks": vm_disks.measure,
+        "blackout": blackout.measure,
+        "latency": branch_latency.measure,
+        "failover": failover.measure,
+        "fill": snapshots.measure_fill,
+    }
     return _select(options, ["goals", "durable", "digests", "encryption", "idle"], whole)
 
 

@@ -27,6 +27,8 @@ mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount -t devtmpfs dev /dev
 for module in /modules/*; do insmod $module; done
 chmod 666 /dev/net/tun
+chgrp 36 /dev/vhost-net
+chmod 660 /dev/vhost-net
 echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6
 hostname node1
 echo root:x:0:0::/:/bin/sh >/etc/passwd
@@ -74,6 +76,8 @@ sanctum vm nic set guest 0 --vlan 0
 probe 0
 sanctum vm nic add guest {BRIDGE},vlan=20,model=e1000e
 probe 1
+sanctum vm nic add guest {BRIDGE}
+echo "QUEUES $(ls -d /sys/class/net/vm*n[02]/queues/rx-* | wc -l), vhost-net $(ls -l /proc/[0-9]*/fd 2>&1 | grep -c vhost-net)"
 """
 
 
@@ -93,9 +97,10 @@ def _initramfs() -> bytes:
         files |= set(Path("/usr").glob(pattern))
     for file in files:
         archive.copy(file, str(file.relative_to("/")))
-    for number, (name, content) in enumerate(debian_kernel().load_order(["bridge", "veth", "tun"])):
+    for number, (name, content) in enumerate(debian_kernel().load_order(["bridge", "veth", "tun", "vhost_net"])):
         archive.file(f"modules/{number}-{name}.ko", content)
     text = definition(memory=32).replace("address =", "vlan = 10, address =").replace("patience = 12", "patience = 120")
+    text = text.replace("processors = 1", "processors = 2")
     archive.file("guest.toml", text.encode())
     archive.file("init", _INIT.encode(), 0o755)
     return archive.bytes()
@@ -103,13 +108,14 @@ def _initramfs() -> bytes:
 
 @case(seconds=600)
 def test_a_tagged_nic_is_in_its_vlan_and_no_other(context: Context) -> None:
-    """At the start, after a change of the tag, after its removal, and on a hot-plugged NIC."""
+    """At the start, after a change of the tag, after its removal, and on a hot-plugged NIC. Virtio NICs have vhost-net queues."""
     initramfs, console = context.directory / "node.cpio", context.directory / "console"
     initramfs.write_bytes(_initramfs())
     context.cleanup.callback(initramfs.unlink)
-    qemu = "qemu-system-x86_64 -nodefaults -display none -no-reboot -m 2G".split()
+    qemu = "qemu-system-x86_64 -nodefaults -display none -no-reboot -m 2G -smp 2".split()
     boot = ["-kernel", debian_kernel().image, "-initrd", initramfs, "-append", ARGUMENTS, "-serial", f"file:{console}"]
     subprocess.run([*qemu, *boot], check=True, timeout=500)
     output = console.read_text(errors="replace")
     expected = [f"hears {vlan}, sends {vlan}, member {vlan} PVID Egress Untagged" for vlan in (10, 20, 1, 20)]
     assert re.findall(r"RESULT (.*)", output) == expected, output[-3000:]
+    assert re.findall(r"QUEUES (.*)", output) == ["4, vhost-net 4"], output[-3000:]

@@ -44,7 +44,7 @@ enum Subject {
 /// How.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
-    /// Runs only this part of the branch cache (hashing, hosted, proxy, latency, smb), or the SAN parts (such as goals, durable, nbd) and cases whose names contain TEXT
+    /// Runs only this part of the branch cache (hashing, hosted, proxy, latency, smb), or the SAN parts (such as goals, durable, disks) and cases whose names contain TEXT
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
     /// Runs of each program, in turn with the others (default: 5)
@@ -129,6 +129,7 @@ const BRANCH: Needs = Needs {
 const SAN: Needs = Needs {
     name: "san",
     packages: &[
+        "binutils",
         "btrfs-progs",
         "iproute2",
         "libiscsi-bin",

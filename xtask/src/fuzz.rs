@@ -15,7 +15,7 @@ use crate::workspace::cargo;
 const CARGO_FUZZ: &str = "0.13.2";
 
 /// What can be fuzzed, as `fuzz/Cargo.toml` names it.
-pub(crate) const TARGETS: [&str; 23] = [
+pub(crate) const TARGETS: [&str; 24] = [
     "pdu",
     "session",
     "connections",
@@ -39,6 +39,7 @@ pub(crate) const TARGETS: [&str; 23] = [
     "smb_rpc",
     "smb_logon",
     "smb_ticket",
+    "virtqueue",
 ];
 
 /// Options of `cargo xtask fuzz`.

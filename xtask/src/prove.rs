@@ -261,7 +261,11 @@ fn gateway_upgrade(root: &Path) -> Vec<Figure> {
             upgrade(&["cluster", "-k", "reservation_survives_an_upgrade"])
         }),
         measured("an upgrade of a cluster and its SAN", || {
-            upgrade(&["vms", "-k", "every_mix_of_releases or on_both_releases"])
+            upgrade(&[
+                "vms",
+                "-k",
+                "every_mix_of_releases or on_both_releases or of_the_previous_release",
+            ])
         }),
         measured("the shutdown of a SAN's host beside an older node", || {
             upgrade(&["manual", "-k", "of_an_older_node"])
@@ -426,6 +430,19 @@ fn machines(root: &Path, hops: u32) -> Vec<Figure> {
             run.command
                 .env("SANCTUM_PREVIOUS", previous::programs(root)?);
             suite(root, run, 1800)
+        }),
+        measured("the VM cases with disks on vhost-user", || {
+            let words = [
+                "machines",
+                "vms",
+                "cluster/test_moving.py",
+                "cluster/test_saving.py",
+                "-m",
+                "not alone",
+            ];
+            let mut run = Run::suite(root, &words);
+            run.command.env("SANCTUM_QEMU", "10");
+            suite(root, run, 7200)
         }),
         measured("a guest that keeps its own reservation on its disk", || {
             let words = ["machines", "-k", "keeps_its_reservation"];
