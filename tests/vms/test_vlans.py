@@ -77,7 +77,8 @@ probe 0
 sanctum vm nic add guest {BRIDGE},vlan=20,model=e1000e
 probe 1
 sanctum vm nic add guest {BRIDGE}
-echo "QUEUES $(ls -d /sys/class/net/vm*n[02]/queues/rx-* | wc -l), vhost-net $(ls -l /proc/[0-9]*/fd 2>&1 | grep -c vhost-net)"
+# The guest has no driver, so the second queue of each virtio NIC is disabled.
+echo "QUEUES $(ip -details link | grep -c 'numqueues 1 numdisabled 1') NICs, vhost-net $(ls -l /proc/[0-9]*/fd 2>&1 | grep -c vhost-net)"
 """
 
 
@@ -118,4 +119,4 @@ def test_a_tagged_nic_is_in_its_vlan_and_no_other(context: Context) -> None:
     output = console.read_text(errors="replace")
     expected = [f"hears {vlan}, sends {vlan}, member {vlan} PVID Egress Untagged" for vlan in (10, 20, 1, 20)]
     assert re.findall(r"RESULT (.*)", output) == expected, output[-3000:]
-    assert re.findall(r"QUEUES (.*)", output) == ["4, vhost-net 4"], output[-3000:]
+    assert re.findall(r"QUEUES (.*)", output) == ["2 NICs, vhost-net 4"], output[-3000:]
