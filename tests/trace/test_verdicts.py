@@ -119,7 +119,7 @@ def test_every_promise_has_its_case(_context: Context) -> None:
         part.judge(section)
         judged[name] = len(section.promises)
     wanted = {"ram": 2, "file": 2, "goals": 12, "modes": 0, "sessions": 1, "cores": 1, "digests": 3, "crowd": 2}
-    expect_equal(judged, {**wanted, "durable": 0, "idle": 2, "fallback": 4}, "promises")
+    expect_equal(judged, {**wanted, "encryption": 4, "durable": 0, "idle": 2, "fallback": 4}, "promises")
 
 
 @case()
