@@ -50,7 +50,8 @@ def _kill_both_under_a_write(host: Host) -> None:
     host.guest.until("! pidof sanctumd >/dev/null")
     write = "dd if=/dev/urandom of=/mnt/late bs=64k count=2 conv=fsync 2>/dev/null"
     host.guest.background(f"( {write}; echo late $? >/dev/ttyS1 )")
-    host.guest.until("[ -e /mnt/late ]")
+    # Even the creation of the file waits if a journal commit has begun.
+    host.guest.until("grep -q '(dd) D' /proc/[0-9]*/stat")
     host.start()
     expect_equal(host.guest.await_line("the late write", lambda line: line.startswith("late "), 60), "late 0", "it")
 
