@@ -83,7 +83,8 @@ def _select(options: argparse.Namespace, names: list[str], whole: dict[str, Meas
     """The wanted cases of the SAN's parts `names`, then the wanted parts of `whole`, which are selected by name."""
     parts = {name: measure for name, measure in san.parts(options).items() if name in names}
     wanted = [text.lower().removesuffix(":") for text in options.only] if options.only or options.quick else whole
-    parts |= {name: measure for name, measure in whole.items() if name in wanted}
+    # `nbd` is the earlier name of `disks`.
+    parts |= {name: measure for name, measure in whole.items() if name in wanted or (name == "disks" and "nbd" in wanted)}
     if not parts:
         raise ValueError(f"no case's name contains {' or '.join(options.only)}; the parts are {', '.join([*names, *whole])}")
     return parts

@@ -17,7 +17,7 @@ _BARE = "QEMU alone"
 _GOAL = 15.0
 _TEXT = (
     "A Linux guest of 128 MiB, emulated by QEMU 10, sends a packet to a client every 5 ms. The blackout is the longest time "
-    "without a packet while the guest's clock stands still. Each round migrates there and back, and the other guest is paused."
+    "without a packet while the guest's clock is stopped. Each round migrates there and back, and the other guest is paused."
 )
 
 
