@@ -87,20 +87,6 @@ impl Guest<'_> {
         let Some(whose) = whose else { return Ok(false) };
         host.ended.forget(self.place);
         host.family(self.place).kill().await?;
-        // QEMU ignores the result of its last flush. The guest must not resume on a disk that has lost its writes.
-        for drive in self
-            .machine
-            .drives
-            .iter()
-            .filter(|drive| !drive.reservations)
-        {
-            let resource = drive.on.clone();
-            let place = cluster::Place {
-                resource,
-                ..self.place.clone()
-            };
-            crate::disk::look(&place, &host.disks).await?;
-        }
         memory::confirm((&self.directory(host), &served), &whose).await?;
         // Without this, a later kill would report the memory as lost.
         let _ = host.records.add(self.place, |record| {
@@ -158,11 +144,33 @@ impl Guest<'_> {
             self.transfer_stalled(host),
         )
         .await?;
+        if let Err(error) = self.check_disks(host).await {
+            drop(monitor);
+            self.cancel_save(host).await?;
+            return Err(error);
+        }
         let _ = self.set_transfer(host, Some(Transfer::Saved(whose.clone())));
         if monitor.ask(&Quit {}).await.is_ok() {
             let _ = timeout(limits::SWITCH_OFF_TIME, first.ended()).await;
         }
         Ok(Some(whose))
+    }
+
+    /// QEMU ignores a failed flush when it saves a guest, which must not resume on a disk that has lost its writes.
+    async fn check_disks(self, host: &Shared) -> Result<(), Trouble> {
+        for drive in self
+            .machine
+            .drives
+            .iter()
+            .filter(|drive| !drive.reservations)
+        {
+            let place = cluster::Place {
+                resource: drive.on.clone(),
+                ..self.place.clone()
+            };
+            crate::disk::look(&place, &host.disks).await?;
+        }
+        Ok(())
     }
 
     /// Waits until QEMU has ended an interrupted transfer, and cleans up after it.
