@@ -91,7 +91,7 @@ def test_qemu_io_reads_and_writes(context: Context) -> None:
             "write -P 0x5a 0 1M", "write -z 256k 128k", "write -z -u 384k 64k", "discard 512k 128k", "flush",
             "write -f -P 0x77 2M 64k", "write -P 9 4194305 70001", "read -P 9 4194305 70001",
             "read -P 0x5a 0 256k", "read -P 0 256k 192k", "read -P 0x5a 640k 384k", "read -P 0x77 2M 64k",
-            "read -P 0 4194304 1",
+            "read -P 0 4194304 1", "discard 641k 15k", "read -P 0x5a 640k 1k", "read -P 0 644k 12k",
         )  # fmt: skip
 
 

@@ -25,6 +25,16 @@ pub(crate) fn fits(shape: &Shape, offset: u64, len: u64) -> bool {
         && offset.checked_add(len).is_some_and(|end| end <= shape.size)
 }
 
+/// The offset and length of the whole blocks in a range, which may be none. `None` if the range leaves the volume.
+///
+/// QEMU passes on a discard of a part of a block, and an error would pause the guest.
+pub(crate) fn whole_blocks(shape: &Shape, offset: u64, len: u64) -> Option<(u64, u64)> {
+    let end = offset.checked_add(len).filter(|end| *end <= shape.size)?;
+    let block = u64::from(shape.block.max(1));
+    let start = offset.checked_next_multiple_of(block)?;
+    Some((start, (end - end % block).saturating_sub(start)))
+}
+
 /// Reads a range. A volume that gives another length than it was asked for has failed.
 pub(crate) async fn read<V: Volume>(
     volume: &V,

@@ -505,6 +505,9 @@ impl Engine {
         if end.is_none_or(|end| end > shape.size) && request.changes() {
             return Err((Errno::NoSpc, "the range is past the end of the disk"));
         }
+        if request.command == Command::Trim && request.len > 0 {
+            return Ok(());
+        }
         Err((
             Errno::Inval,
             "the range is empty, past the end of the disk, or not block-aligned",

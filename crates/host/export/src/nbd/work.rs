@@ -62,7 +62,10 @@ async fn attempt<V: Volume>(
         Command::Write => pieces::write(volume, offset, data, fua).await?,
         Command::Flush => volume.flush().await?,
         Command::Trim => {
-            volume.discard(offset, u64::from(len)).await?;
+            let blocks = pieces::whole_blocks(&volume.shape(), offset, len.into());
+            if let (offset, len @ 1..) = blocks.ok_or(VolumeError::Range)? {
+                volume.discard(offset, len).await?;
+            }
             if fua {
                 volume.flush().await?;
             }

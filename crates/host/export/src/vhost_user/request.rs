@@ -210,20 +210,13 @@ fn join(low: u32, high: u32) -> u64 {
     u64::from(high) << 32 | u64::from(low)
 }
 
-/// A discard of the whole blocks in a range. QEMU passes on parts of blocks, and an error would pause the guest.
 fn discard(shape: &Shape, sector: u64, len: u64) -> Result<Command, VolumeError> {
-    let end = sector
-        .checked_mul(SECTOR)
-        .and_then(|start| start.checked_add(len));
-    let end = end
-        .filter(|end| *end <= shape.size)
-        .ok_or(VolumeError::Range)?;
-    let block = u64::from(shape.block.max(1));
-    let (start, end) = ((end - len).next_multiple_of(block), end - end % block);
-    Ok(match start < end {
-        true => Command::Discard(start, end - start),
-        false => Command::Nothing,
-    })
+    let offset = sector.checked_mul(SECTOR);
+    match offset.and_then(|offset| pieces::whole_blocks(shape, offset, len)) {
+        Some((_, 0)) => Ok(Command::Nothing),
+        Some((offset, len)) => Ok(Command::Discard(offset, len)),
+        None => Err(VolumeError::Range),
+    }
 }
 
 /// Calls `copy` for each part of the `len` bytes that start at `skip` in the segments.
