@@ -61,6 +61,8 @@ pub(crate) struct Host {
     pub(crate) error_at: Option<u64>,
     /// Writes to all files except the images fail.
     pub(crate) full: bool,
+    /// The write-back of files without a name fails.
+    pub(crate) scratch_lost: bool,
     pub(crate) broken: bool,
 }
 
@@ -229,6 +231,12 @@ impl File for Handle {
         if self.sync.is_some_and(|step| self.host.lock().skips(step)) {
             return Ok(());
         }
+        let host = self.host.lock();
+        let mut named = host.storage[self.device].names.values();
+        if host.scratch_lost && self.inode != IMAGE && !named.any(|inode| *inode == self.inode) {
+            return Err(io::Error::other("injected write-back error"));
+        }
+        drop(host);
         self.with(Inode::sync)
     }
 }

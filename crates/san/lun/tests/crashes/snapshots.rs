@@ -105,6 +105,17 @@ fn only_a_long_write_waits_for_the_reflink_of_its_piece() {
 }
 
 #[test]
+fn a_lost_write_to_the_undo_log_fails_the_snapshot() {
+    let (host, snapshots) = device();
+    host.lock().reflinks = true;
+    host.lock().scratch_lost = true;
+    finish(cut(&snapshots, "unchanged")).unwrap();
+    let group = cut(&snapshots, "changed");
+    write(&host, &snapshots, 0, &[2; 512]);
+    assert!(finish(group).unwrap_err().message.contains("write-back"));
+}
+
+#[test]
 fn a_fill_ends_with_the_contents_of_the_cut_while_writers_race() {
     let (host, snapshots) = device();
     host.lock().reflinks = true;
