@@ -111,6 +111,9 @@ class _Fill:
 
     def __init__(self, section: Section, site: Site, kind: str) -> None:
         self.section, self.site, self.kind = section, site, kind
+        # A cached loop device stops all I/O for up to a second when the snapshot's sync writes back its file.
+        loop = subprocess.check_output(["findmnt", "--noheadings", "--output=SOURCE", site.images], text=True, timeout=60)
+        _run(["losetup", "--direct-io=on", loop.strip()])
         self.place = filled(site.server, Device("busy", _SIZE, path=site.images / "busy.img"))
         site.run("snapshot", "create", "busy", "one")
         # As many writes as the image has blocks leave over 100 extents in each MiB.

@@ -41,8 +41,8 @@ _NAMES = {"ram": "RAM", "image": "direct I/O"}
 _MEASURES = {"iops": Measure("rate", "IOPS", swings=True), "cpu": Measure("CPU per I/O", "µs", 1, more=False)}
 _TEXT = (
     "Random I/O of a minimal emulated guest under QEMU 10, on a filled RAM disk and a filled image. Each path has a virtio "
-    "disk with an I/O thread. QEMU, the attach process and the SAN share all cores. The CPU time is that of the attach "
-    "process and of QEMU without its vCPU."
+    "disk with an I/O thread: QEMU's default one for its own driver, and one that does not poll, as in a node, for Sanctum. "
+    "QEMU, the attach process and the SAN share all cores. The CPU time is that of the attach process and of QEMU without its vCPU."
 )
 
 
@@ -64,7 +64,8 @@ def _qemu(directory: Path, guest: Path, paths: dict[str, dict[str, Any]], who: s
         os.ftruncate(memory, _MEMORY)
         disk = {"driver": "raw", "node-name": "disk", "file": paths[_NBD if who == OURS else who], "cache": {"direct": True}}
         words = ["sh", "-c", newer_qemu.script(), "qemu", "-accel", "tcg", "-m", f"{_MEMORY}B", "-kernel", str(guest)]
-        words += ["-S", "-nodefaults", "-display", "none", "-qmp", "stdio", "-object", "iothread,id=io", "-blockdev", json.dumps(disk)]
+        thread = "iothread,id=io" if who == _DIRECT else "iothread,id=io,poll-max-ns=0"
+        words += ["-S", "-nodefaults", "-display", "none", "-qmp", "stdio", "-object", thread, "-blockdev", json.dumps(disk)]
         words += ["-device", "virtio-blk-pci,drive=disk,iothread=io,addr=2,queue-size=1024"]
         if who == OURS:
             words += ["-object", f"memory-backend-file,id=pc.ram,size={_MEMORY},mem-path=/proc/self/fd/{memory},share=on"]

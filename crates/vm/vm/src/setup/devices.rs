@@ -23,7 +23,8 @@ impl Setup<'_> {
         let machine = self.machine;
         let io_thread = self.speedup >= Speedup::IoThread;
         if io_thread {
-            all.add("-object", format!("iothread,id={IO_THREAD}"));
+            // A polling thread takes the core that the attach process needs for its request.
+            all.add("-object", format!("iothread,id={IO_THREAD},poll-max-ns=0"));
         }
         if machine.hardware >= Some(HOT_PLUG) {
             // Hot-plug uses ACPI, but OVMF reserves windows only for a bridge with a hot-plug controller (SHPC).
