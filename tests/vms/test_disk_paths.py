@@ -1,21 +1,22 @@
 """Disks on vhost-user, with Debian 13's QEMU. `SANCTUM_QEMU=10` runs all other VM cases on that path."""
 
-import contextlib
 import os
 import re
 import signal
+import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
 from cluster.clustered import ask, sanctum
-from export.nbd_client import Client
+from cluster.guests import there_is
 from guest import newer_qemu
 from harness import programs, wait
 from machines.outside import give_newer_qemu
 from vms import changing
 from vms.changing import DISK, VM, count, keeps_writing, settled, start_counter, two_pools, vm
-from vms.site import BRIDGE, disk_file, pooled
+from vms.site import disk_file, pooled
 from vms.test_disk_moves import OTHER
 
 
@@ -83,36 +84,6 @@ def test_a_dead_attach_process_restarts_its_vm_and_private_memory_keeps_nbd(cont
         assert paths(place) == [("nbd", "the VM has private memory")]
 
 
-@pytest.mark.timeout(400)
-def test_a_vm_restarts_only_if_the_san_may_have_lost_its_writes(context):
-    """QEMU would repeat a failed flush until it succeeds. The test writes in place of the idle guest."""
-    with two_pools(context) as place:
-        vm(place, "create", VM, "--disk=8M", "--pool=main", "--cpus=1", "--memory=32M", f"--nic={BRIDGE}")
-
-        def qemu():
-            return changing.process(settled(place), "qemu-system-x86_64", f"guest={VM}")
-
-        def succeeds(*commands):
-            with contextlib.closing(Client(Path(f"/proc/{qemu()}/cwd/disk0.sock"), 90)) as disk:
-                disk.go(b"")
-                return all(disk.ask(*command) == 0 for command in commands)
-
-        def cut_the_power():
-            place.power_off(place.san)
-            place.power_on(place.san)
-            place.san.serve()
-
-        write, flush, first = (1, 0, 4096, bytes(4096)), (3,), qemu()
-        assert succeeds(write, flush)
-        cut_the_power()
-        assert succeeds(flush, write) and qemu() == first
-        cut_the_power()
-        wait.until("the VM stops", lambda: not Path(f"/proc/{first}").exists(), 90, 0.2)
-        assert succeeds(write, flush)
-        events = [event["message"] for event in ask(place.nodes[0], "cluster", "events")]
-        assert any("may have lost writes" in message for message in events), events
-
-
 @pytest.mark.timeout(600)
 def test_long_qemu_survives_many_switches_under_load(context):
     """QEMU can abort when it deletes a vhost-user node that its I/O thread polls."""
@@ -166,3 +137,25 @@ def test_long_a_vm_of_the_previous_release_migrates_onto_vhost_user_and_back(con
             sanctum(node, "vm", "migrate", VM, node.label, seconds=180)
             uses(place, *transports)
             assert keeps_writing(place) == 1
+
+
+@pytest.mark.timeout(300)
+def test_long_a_vm_that_uses_all_its_memory_stops_without_an_error(context):
+    """The kernel needs seconds to free the shared memory, in QEMU or in the attach process."""
+    with two_pools(context) as place:
+        for node in place.nodes:
+            give_newer_qemu(node)
+        start_counter(place)
+        vm(place, "stop", VM, "--force")
+        vm(place, "set", VM, "--memory=12G")
+        vm(place, "start", VM)
+        uses(place, "vhost-user")
+        node = settled(place)
+        descriptors = Path(f"/proc/{changing.process(node, 'qemu-system-x86_64')}/fd").iterdir()
+        memory = next(one for one in descriptors if "sanctum-guest" in str(one.readlink()))
+        subprocess.run(["fallocate", "--length=12G", memory], check=True, timeout=120)
+        begin = time.monotonic()
+        vm(place, "stop", VM, "--force")
+        context.note(f"stopped in {time.monotonic() - begin:.1f} s")
+        assert not there_is(node)
+        assert [event["message"] for event in ask(node, "cluster", "events") if event["severity"] == "critical"] == []

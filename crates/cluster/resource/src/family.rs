@@ -12,6 +12,7 @@ use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use procfs::process::{Process as Entry, Stat, all_processes};
 use rustix::process::{
@@ -250,10 +251,15 @@ impl Family {
 
     /// Ends all by force.
     pub(crate) async fn kill(&self) -> Result<(), Trouble> {
-        if !until(limits::KILL_TIME, || self.strike()).await {
+        self.kill_within(limits::KILL_TIME).await
+    }
+
+    /// [`Self::kill`] for processes that need longer to exit.
+    pub(crate) async fn kill_within(&self, bound: Duration) -> Result<(), Trouble> {
+        if !until(bound, || self.strike()).await {
             return Err(Trouble::Alive {
                 processes: named(&self.members()),
-                bound: limits::KILL_TIME,
+                bound,
             });
         }
         // There may be none.

@@ -8,6 +8,10 @@ pub const LOOK_TIME: Duration = Duration::from_secs(10);
 /// Time for processes to be gone after SIGKILL. One that waits for a disk takes longer.
 pub const KILL_TIME: Duration = Duration::from_secs(2);
 
+/// Additional time for a killed QEMU to exit, for each GiB of its guest. The kernel needs about 0.2 s to free shared memory of
+/// that size.
+pub const KILL_TIME_PER_GIB: Duration = Duration::from_secs(1);
+
 /// Of the time that a stop may take, what is left for a virtual machine whose guest does not heed its power button: for its
 /// disks to get what it has written.
 pub const SWITCH_OFF_TIME: Duration = Duration::from_secs(10);

@@ -217,9 +217,15 @@ impl<'a> Guest<'a> {
         self.kill(host).await
     }
 
+    /// Kills the VM's processes, and waits until the kernel has freed the guest's memory.
+    async fn kill_processes(self, host: &Shared) -> Result<(), Trouble> {
+        let time = limits::KILL_TIME + limits::KILL_TIME_PER_GIB * (self.machine.memory >> 10);
+        host.family(self.place).kill_within(time).await
+    }
+
     /// Ends it at once, with all that it had on this node.
     pub(crate) async fn kill(self, host: &Shared) -> Result<(), Trouble> {
-        host.family(self.place).kill().await?;
+        self.kill_processes(host).await?;
         if !self.directory(host).exists() {
             // It is made before all else, and goes last.
             return Ok(());

@@ -14,6 +14,7 @@ mod fence;
 mod finder;
 mod kernel;
 pub mod limits;
+mod older;
 pub mod owned;
 pub mod owner;
 pub mod process;

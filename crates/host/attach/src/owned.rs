@@ -36,6 +36,7 @@ use tokio::time::timeout;
 use crate::config::{Digest, Way};
 use crate::control::{self, ControlError, Refused, Verb};
 use crate::limits;
+use crate::older;
 use crate::owner::{Owner, Refusal};
 use crate::process::start;
 use crate::process::{clean_now, forget_cut, is_locked, left_devices, was_cut};
@@ -412,6 +413,14 @@ impl Owned {
                 ));
             }
             match control::ask(&disk.directory, Verb::Status) {
+                Ok(status) if status.nbd.is_some() && older::has_lost_writes(&disk.directory) => {
+                    // That process would complete the guest's next requests.
+                    let _turn = disk.turn();
+                    if disk.is_of(epoch) {
+                        let _ = control::ask(&disk.directory, Verb::Cut);
+                    }
+                    Err(disk.died())
+                }
                 Ok(status) => crate::status::usable(status),
                 Err(ControlError::Absent(_)) if !disk.is_served() => {
                     // Without its process the disk may keep its users waiting.
@@ -565,7 +574,11 @@ impl Owned {
     }
 
     fn died(&self) -> Refusal {
-        failed("the disk's attach process exited", self.log())
+        let what = match older::has_lost_writes(&self.directory) {
+            true => "the SAN may have lost writes that it had acknowledged",
+            false => "the disk's attach process exited",
+        };
+        failed(what, self.log())
     }
 
     fn unstarted(&self, error: &io::Error) -> Refusal {

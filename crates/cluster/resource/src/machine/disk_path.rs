@@ -84,6 +84,10 @@ impl Guest<'_> {
         host: &Shared,
         monitor: &mut Monitor,
     ) -> Result<(), Trouble> {
+        // The health check of a failed disk reports it.
+        if self.check_disks(host).await.is_err() {
+            return Ok(());
+        }
         if let Err(error) = Box::pin(self.use_nbd(host, monitor)).await {
             tracing::debug!(place = %self.place, %error, "cannot return a disk to NBD");
         }

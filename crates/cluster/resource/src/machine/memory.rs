@@ -37,7 +37,7 @@ impl Guest<'_> {
             && let Err(error) = Box::pin(self.load(host, monitor)).await
         {
             // QEMU may have a part of the memory.
-            host.family(self.place).kill().await?;
+            self.kill_processes(host).await?;
             return Err(error);
         }
         self.throttle(monitor).await?;
@@ -86,7 +86,7 @@ impl Guest<'_> {
         };
         let Some(whose) = whose else { return Ok(false) };
         host.ended.forget(self.place);
-        host.family(self.place).kill().await?;
+        self.kill_processes(host).await?;
         memory::confirm((&self.directory(host), &served), &whose).await?;
         // Without this, a later kill would report the memory as lost.
         let _ = host.records.add(self.place, |record| {
@@ -156,8 +156,8 @@ impl Guest<'_> {
         Ok(Some(whose))
     }
 
-    /// QEMU ignores a failed flush when it saves a guest, which must not resume on a disk that has lost its writes.
-    async fn check_disks(self, host: &Shared) -> Result<(), Trouble> {
+    /// Fails if a disk has failed. QEMU ignores a failed flush when it saves a guest, and repeats one when the guest resumes.
+    pub(super) async fn check_disks(self, host: &Shared) -> Result<(), Trouble> {
         for drive in self
             .machine
             .drives

@@ -21,7 +21,7 @@ use vhost::vhost_user::{
 use virtio_queue::{Queue, QueueT};
 use vm_memory::GuestAddress;
 
-use super::memory::{Holder, Memory};
+use super::memory::Memory;
 use super::queue::{QueueError, Ring};
 use super::request::SECTOR;
 use crate::{Shape, limits};
@@ -77,7 +77,6 @@ pub(super) fn start(stream: UnixStream, shape: ShapeOf, memory: Memory) -> io::R
         let guest = memory.current();
         let error = handle(BackendReqHandler::from_stream(stream, Arc::clone(&control)));
         tracing::debug!(%error, "vhost-user connection closed");
-        let holder = Holder::start(&guest);
         let has_queue = control
             .lock()
             .is_ok_and(|control| control.enabled.is_none());
@@ -88,7 +87,6 @@ pub(super) fn start(stream: UnixStream, shape: ShapeOf, memory: Memory) -> io::R
         }
         let _ = unused.blocking_recv();
         drop((control, memory, guest));
-        drop(holder);
     })?;
     Ok(Link {
         ring,

@@ -4,15 +4,13 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use procfs::process::{FDTarget, MMapPath, Process};
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, geteuid, pidfd_getfd, pidfd_open};
 use vm_memory::{
-    FileOffset, GuestAddress, GuestMemoryBackend, GuestMemoryMmap, GuestMemoryRegion,
-    GuestRegionMmap, MmapRegion,
+    FileOffset, GuestAddress, GuestMemoryBackend, GuestMemoryMmap, GuestRegionMmap, MmapRegion,
 };
 
 use crate::{kernel, limits};
@@ -135,34 +133,5 @@ impl Memory {
                 "the client has no shared guest memory that this process can access",
             )),
         }
-    }
-}
-
-/// Keeps the guest's memory open in another process until this is dropped.
-///
-/// The last process to close that memory frees it, which takes many seconds for a large guest and cannot be interrupted.
-/// When QEMU exits, that would be this process, and the VM's stop would wait for it.
-pub(super) struct Holder(Child);
-
-impl Holder {
-    pub(super) fn start(guest: &GuestMemoryMmap) -> Option<Self> {
-        let file = guest
-            .iter()
-            .next()?
-            .file_offset()?
-            .file()
-            .try_clone()
-            .ok()?;
-        // It gets no input, so it writes nothing.
-        let mut cat = Command::new("/bin/cat");
-        cat.stdin(Stdio::piped()).stdout(file).stderr(Stdio::null());
-        cat.spawn().ok().map(Self)
-    }
-}
-
-impl Drop for Holder {
-    fn drop(&mut self) {
-        // This closes its input first.
-        let _ = self.0.wait();
     }
 }

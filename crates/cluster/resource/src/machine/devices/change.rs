@@ -360,7 +360,7 @@ impl Work<'_> {
         {
             // Any further write would go to the copy that no longer counts.
             tracing::error!(place = %self.vm.place, "QEMU did not switch to the moved disk; restarting the VM");
-            return self.host.family(self.vm.place).kill().await;
+            return self.vm.kill_processes(self.host).await;
         }
         if !is_paused(self.host, self.vm.place)
             && monitor.ask(&QueryStatus {}).await?.status == RunState::Paused

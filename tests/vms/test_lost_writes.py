@@ -1,0 +1,94 @@
+"""A guest never continues after its SAN has lost writes. The tests write in place of an idle guest."""
+
+import contextlib
+import os
+from pathlib import Path
+
+import pytest
+
+from cluster.clustered import ask, sanctum
+from cluster.guests import owner
+from cluster.judge import image_of
+from cluster.test_saving import has_memory, large_vm, wait_for_stage
+from export.nbd_client import FLUSH, WRITE, Client
+from harness import programs, wait
+from vms.changing import VM, process, settled, two_pools, vm
+from vms.site import BRIDGE, pooled
+
+_WRITE, _FLUSH = (WRITE, 0, 4096, bytes(4096)), (FLUSH,)
+
+
+def qemu(node):
+    return process(node, "qemu-system-x86_64", f"guest={VM}")
+
+
+def succeeds(node, *commands):
+    with contextlib.closing(Client(Path(f"/proc/{qemu(node)}/cwd/disk0.sock"), 90)) as disk:
+        disk.go(b"")
+        return all(disk.ask(*command) == 0 for command in commands)
+
+
+def cut_the_power(place):
+    place.power_off(place.san)
+    place.power_on(place.san)
+    place.san.serve()
+
+
+def create_idle_vm(place):
+    vm(place, "create", VM, "--disk=8M", "--pool=main", "--cpus=1", "--memory=32M", f"--nic={BRIDGE}")
+    return qemu(settled(place))
+
+
+def expect_restart(place, pid):
+    wait.until("the VM stops", lambda: not Path(f"/proc/{pid}").exists(), 90, 0.2)
+    assert succeeds(settled(place), _WRITE, _FLUSH)
+    events = [event["message"] for event in ask(place.nodes[0], "cluster", "events")]
+    assert any("may have lost writes" in message for message in events), events
+
+
+@pytest.mark.timeout(400)
+def test_a_vm_restarts_only_if_the_san_may_have_lost_its_writes(context):
+    """QEMU would repeat a failed flush until it succeeds."""
+    with two_pools(context) as place:
+        first = create_idle_vm(place)
+        assert succeeds(settled(place), _WRITE, _FLUSH)
+        cut_the_power(place)
+        assert succeeds(settled(place), _FLUSH, _WRITE) and qemu(settled(place)) == first
+        cut_the_power(place)
+        expect_restart(place, first)
+
+
+@pytest.mark.timeout(600)
+def test_a_guest_is_not_saved_on_a_disk_that_has_lost_writes(context):
+    """The SAN reports the loss while QEMU saves the guest, and QEMU ignores that."""
+    with large_vm(context, timeout=120) as place:
+        node = owner(place, VM)
+        place.mend()
+        assert succeeds(node, _WRITE)
+        place.power_off(place.san)
+        stopping = node.start([str(node.programs / "sanctum"), "vm", "stop", VM])
+        wait_for_stage(node, "saving")
+        place.power_on(place.san)
+        place.san.serve()
+        assert stopping.popen.wait(180) != 0, stopping.output()
+        context.note(stopping.output())
+        with image_of(place, "memory").open("rb") as disk:
+            assert not any(disk.read(4096)), "the guest could resume from this memory"
+        sanctum(node, "vm", "start", VM, seconds=180)
+        assert not has_memory(owner(place, VM))
+
+
+@pytest.mark.timeout(600)
+def test_long_a_vm_that_the_previous_release_started_restarts_too(context):
+    if not (previous := os.environ.get("SANCTUM_PREVIOUS")):
+        pytest.skip("SANCTUM_PREVIOUS is not set")
+    with pooled(context, secure_boot=False, programs=Path(previous)) as place:
+        first = create_idle_vm(place)
+        for node in place.nodes:
+            node.kill_service()
+            node.install(programs.directory())
+            node.serve()
+            wait.until("both nodes are up", lambda n=node: all(one["state"] == "up" for one in ask(n, "cluster", "status")["nodes"]), 90)
+        assert succeeds(settled(place), _WRITE) and qemu(settled(place)) == first
+        cut_the_power(place)
+        expect_restart(place, first)
