@@ -34,6 +34,7 @@ def attach_processes(node):
     return [pid for pid, line in lines.items() if line.exists() and line.read_text().split("\0")[1:2] == ["attach"]]
 
 
+@pytest.mark.skipif(os.environ.get("SANCTUM_QEMU") == "10", reason="needs a node without the driver")
 @pytest.mark.timeout(300)
 def test_a_disk_returns_to_vhost_user_after_each_change(context):
     """The second node has no driver. A move must leave the old copy alone, and copy no holes."""
@@ -86,8 +87,11 @@ def test_a_dead_attach_process_restarts_its_vm_and_private_memory_keeps_nbd(cont
 
 @pytest.mark.timeout(600)
 def test_long_qemu_survives_many_switches_under_load(context):
-    """QEMU can abort when it deletes a vhost-user node that its I/O thread polls."""
+    """QEMU can abort when it deletes a vhost-user node while its I/O thread is preempted, which takes busy cores."""
     with two_pools(context) as place:
+        for _ in range(2):
+            busy = context.cleanup.enter_context(subprocess.Popen(["sh", "-c", "while :; do :; done"]))
+            context.cleanup.callback(busy.kill)
         for node in place.nodes:
             give_newer_qemu(node)
         start_counter(place)

@@ -12,7 +12,7 @@ use std::process::Stdio;
 
 use cluster::guest::{DiskPath, Transport};
 use cluster::machine::{Bus, Drive, Machine};
-use qmp::command::{Node, QueryNodes};
+use qmp::command::{Node, QueryNodes, Resize};
 use qmp::device::{DeleteNode, ListObject, Reopen, SetIoThread};
 use qmp::job::AddNode;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
@@ -23,12 +23,15 @@ use tokio::time::timeout;
 use crate::disk::{BLOCK, Disk};
 use crate::hotplug::{ignore_refusal, is_node_of, nodes_of};
 use crate::setup::devices::raw_node;
-use crate::setup::nbd;
+use crate::setup::{IO_THREAD, nbd};
 use crate::user::User;
 use crate::{Monitor, MonitorError, Served, limits};
 
 /// QEMU's name for the block driver of libblkio.
 const DRIVER: &str = "virtio-blk-vhost-user";
+
+/// The name of the empty node of [`leave_io_thread`].
+const BARRIER: &str = "barrier";
 
 /// The first QEMU release that gets an I/O thread. With one, QEMU 7.2 can abort when it stops a guest that has requests
 /// in flight.
@@ -233,22 +236,29 @@ pub(crate) async fn delete_unused_children(monitor: &mut Monitor) -> Result<(), 
         }
         let node_name = child.node_name.clone();
         if kind == "vhost" {
-            // QEMU 10 aborts if its I/O thread polls a libblkio node that is being deleted. The query runs in that
-            // thread, so the thread has left the node's handler afterwards.
-            let (node_name, iothread) = (node_name.clone(), None);
-            ignore_refusal(
-                monitor
-                    .ask(&SetIoThread {
-                        node_name,
-                        iothread,
-                    })
-                    .await,
-            )?;
-            monitor.ask(&QueryNodes { flat: true }).await?;
+            leave_io_thread(monitor, &node_name).await?;
         }
         monitor.ask(&DeleteNode { node_name }).await?;
     }
     Ok(())
+}
+
+/// Moves an unused node to the main loop, and waits until the I/O thread has left the node's handler. QEMU 10 aborts if
+/// it deletes a libblkio node before that.
+async fn leave_io_thread(monitor: &mut Monitor, node: &str) -> Result<(), MonitorError> {
+    let set = |node: &str, thread: Option<&str>| SetIoThread {
+        node_name: node.to_owned(),
+        iothread: thread.map(str::to_owned),
+    };
+    monitor.ask(&set(node, None)).await?;
+    // Unlike other commands, a resize runs in its node's thread, even if it fails. An interrupted call may have left the node.
+    let (node_name, size) = (BARRIER.to_owned(), 0);
+    let barrier = json!({"driver": "null-co", "node-name": BARRIER});
+    ignore_refusal(monitor.ask(&AddNode(barrier)).await)?;
+    monitor.ask(&set(BARRIER, Some(IO_THREAD))).await?;
+    ignore_refusal(monitor.ask(&Resize { node_name, size }).await)?;
+    let node_name = BARRIER.to_owned();
+    monitor.ask(&DeleteNode { node_name }).await.map(drop)
 }
 
 /// The path of each disk, and the reason for it.
