@@ -42,8 +42,8 @@ def create_idle_vm(place):
 def expect_restart(place, pid):
     wait.until("the VM stops", lambda: not Path(f"/proc/{pid}").exists(), 90, 0.2)
     assert succeeds(settled(place), _WRITE, _FLUSH)
-    events = [event["message"] for event in ask(place.nodes[0], "cluster", "events")]
-    assert any("may have lost writes" in message for message in events), events
+    events = sanctum(place.nodes[0], "cluster", "events")
+    assert "may have lost writes" in events, events
 
 
 @pytest.mark.timeout(400)

@@ -11,27 +11,36 @@ use crate::process::start::LOG;
 /// Holds the number of losses that were logged before the upgrade. The SAN also reports a loss to attachments that began after it.
 const KNOWN_LOSSES: &str = "known-losses";
 
-/// Whether the last process in `directory` has logged a loss since the first call. Blocks.
-pub(crate) fn has_lost_writes(directory: &Path) -> bool {
-    if directory.join(crate::VHOST_USER_SOCKET).exists() {
-        return false;
-    }
-    let Ok(log) = fs::read(directory.join(LOG)) else {
-        return false;
-    };
-    let log = String::from_utf8_lossy(&log);
-    let own = log
-        .rsplit("the disk is attached")
-        .next()
-        .unwrap_or_default();
-    let losses = own.matches("Deferred {").count();
+/// Starts to count the losses of the process that serves NBD in `directory`, if it is an older one. Blocks.
+pub(crate) fn watch(directory: &Path) {
     let file = directory.join(KNOWN_LOSSES);
-    let known = fs::read_to_string(&file).ok();
-    match known.and_then(|text| text.parse().ok()) {
-        Some(known) => losses > known,
-        // Without that record, every loss counts.
-        None => fs::write(file, losses.to_string()).is_err() && losses > 0,
+    if directory.join(crate::VHOST_USER_SOCKET).exists() || known_losses(directory).is_some() {
+        return;
     }
+    if let Err(error) = fs::write(&file, losses(directory).to_string()) {
+        tracing::warn!(%error, file = %file.display(), "cannot watch a VM disk for lost writes");
+    }
+}
+
+/// Whether the watched process has logged a loss. Blocks.
+pub(crate) fn has_lost_writes(directory: &Path) -> bool {
+    known_losses(directory).is_some_and(|known| losses(directory) > known)
+}
+
+/// Ends the watch, before a new process starts in `directory`. Blocks.
+pub(crate) fn forget(directory: &Path) {
+    // There is usually none.
+    let _ = fs::remove_file(directory.join(KNOWN_LOSSES));
+}
+
+fn known_losses(directory: &Path) -> Option<usize> {
+    let text = fs::read_to_string(directory.join(KNOWN_LOSSES));
+    text.ok()?.parse().ok()
+}
+
+fn losses(directory: &Path) -> usize {
+    let log = fs::read(directory.join(LOG)).unwrap_or_default();
+    String::from_utf8_lossy(&log).matches("Deferred {").count()
 }
 
 #[cfg(test)]
@@ -47,11 +56,12 @@ mod tests {
             fs::write(directory.join(LOG), line.repeat(losses)).unwrap();
         };
         log(1);
-        assert!(!has_lost_writes(directory) && !has_lost_writes(directory));
+        watch(directory);
+        assert!(!has_lost_writes(directory));
         log(2);
-        assert!(has_lost_writes(directory) && has_lost_writes(directory));
-        let replaced = "Deferred { code: 1 }\n".repeat(2) + "INFO the disk is attached\n";
-        fs::write(directory.join(LOG), replaced).unwrap();
+        watch(directory);
+        assert!(has_lost_writes(directory));
+        forget(directory);
         assert!(!has_lost_writes(directory));
     }
 }

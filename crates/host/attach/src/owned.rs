@@ -406,34 +406,45 @@ impl Owned {
     pub async fn look(&self, epoch: u64) -> Result<PathBuf, Refusal> {
         let disk = self.clone();
         blocking(move || {
-            if !disk.is_of(epoch) {
-                return Err(failed(
-                    "the attach process has not been started",
-                    "start the role with `sanctum cluster role start ROLE`",
-                ));
+            let device = disk.usable(epoch);
+            if !older::has_lost_writes(&disk.directory) {
+                return device;
             }
-            match control::ask(&disk.directory, Verb::Status) {
-                Ok(status) if status.nbd.is_some() && older::has_lost_writes(&disk.directory) => {
-                    // That process would complete the guest's next requests.
-                    let _turn = disk.turn();
-                    if disk.is_of(epoch) {
-                        let _ = control::ask(&disk.directory, Verb::Cut);
-                    }
-                    Err(disk.died())
-                }
-                Ok(status) => crate::status::usable(status),
-                Err(ControlError::Absent(_)) if !disk.is_served() => {
-                    // Without its process the disk may keep its users waiting.
-                    let _turn = disk.turn();
-                    if disk.is_of(epoch) && !disk.is_served() {
-                        disk.clean();
-                    }
-                    Err(disk.died())
-                }
-                Err(error) => Err(failed(error.to_string(), disk.log())),
+            // That process would complete the guest's next requests.
+            let _turn = disk.turn();
+            if disk.is_of(epoch) {
+                let _ = control::ask(&disk.directory, Verb::Cut);
             }
+            let what = "the SAN may have lost writes that it had acknowledged";
+            Err(failed(what, disk.log()))
         })
         .await
+    }
+
+    fn usable(&self, epoch: u64) -> Result<PathBuf, Refusal> {
+        if !self.is_of(epoch) {
+            return Err(failed(
+                "the attach process has not been started",
+                "start the role with `sanctum cluster role start ROLE`",
+            ));
+        }
+        match control::ask(&self.directory, Verb::Status) {
+            Ok(status) => {
+                if status.nbd.is_some() {
+                    older::watch(&self.directory);
+                }
+                crate::status::usable(status)
+            }
+            Err(ControlError::Absent(_)) if !self.is_served() => {
+                // Without its process the disk may keep its users waiting.
+                let _turn = self.turn();
+                if self.is_of(epoch) && !self.is_served() {
+                    self.clean();
+                }
+                Err(self.died())
+            }
+            Err(error) => Err(failed(error.to_string(), self.log())),
+        }
     }
 
     /// Gives the disk of an epoch back: what was written is on the target then, and the next owner finds no
@@ -574,11 +585,7 @@ impl Owned {
     }
 
     fn died(&self) -> Refusal {
-        let what = match older::has_lost_writes(&self.directory) {
-            true => "the SAN may have lost writes that it had acknowledged",
-            false => "the disk's attach process exited",
-        };
-        failed(what, self.log())
+        failed("the disk's attach process exited", self.log())
     }
 
     fn unstarted(&self, error: &io::Error) -> Refusal {

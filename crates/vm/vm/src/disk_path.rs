@@ -280,7 +280,7 @@ pub async fn describe(
             _ if machine.private_memory => (Transport::Nbd, "the VM has private memory"),
             _ if !is_shared => (
                 Transport::Nbd,
-                "the VM started on this node without vhost-user, which needs qemu-block-extra of Debian 13",
+                "the VM started or arrived on this node without vhost-user, which needs qemu-block-extra of Debian 13 or later",
             ),
             None => (Transport::Nbd, "the disk is being moved or changed"),
             Some(_) => (

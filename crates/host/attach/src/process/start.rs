@@ -22,6 +22,7 @@ pub(crate) const LOG: &str = "log";
 /// dropped.
 pub(crate) fn command(program: &Path, directory: &Path) -> Result<(Command, OwnedFd), String> {
     let failed = |what: &str, error: io::Error| format!("{what}: {error}");
+    crate::older::forget(directory);
     let log = log(directory).map_err(|error| failed("cannot open the attachment's log", error))?;
     let second = log
         .try_clone()

@@ -161,7 +161,11 @@ impl<'i> Section<'i> {
             return Ok(());
         };
         let (name, known) = (key.get_ref(), self.known.join(", "));
-        let message = format!("unknown key `{name}`; expected one of: {known}");
+        let dashed = name.replace('_', "-");
+        let message = match self.known.iter().any(|known| *known == dashed) {
+            true => format!("unknown key `{name}`; did you mean `{dashed}`?"),
+            false => format!("unknown key `{name}`; expected one of: {known}"),
+        };
         Err(Invalid::new(key.span(), message))
     }
 }

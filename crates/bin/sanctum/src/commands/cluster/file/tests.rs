@@ -365,6 +365,11 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ),
     ("\ncores = 4\n", DISK, "line 2: unknown key `cores`"),
     (
+        "\nprivate_memory = true\n",
+        DISK,
+        "line 2: unknown key `private_memory`; did you mean `private-memory`?",
+    ),
+    (
         "\n",
         "disks = [\"a\"]",
         "line 2: write each entry as a `[[disks]]` table",
