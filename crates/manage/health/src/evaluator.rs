@@ -16,7 +16,6 @@ use cluster_ops::{ClusterHost, Error};
 use jiff::Timestamp;
 use node::member::Member;
 use parking_lot::Mutex;
-use tokio::time::timeout;
 
 use crate::capacity::{self, Image, Storage};
 use crate::checks::cluster::Cluster;
@@ -134,6 +133,8 @@ pub async fn follow(monitor: Arc<Monitor>, sources: Sources) {
         devices: Devices::default(),
         probes: Probes::default(),
     };
+    let mut ticks = tasks::ticks(limits::INTERVAL);
+    ticks.tick().await;
     loop {
         let revision = admin
             .current()
@@ -154,7 +155,10 @@ pub async fn follow(monitor: Arc<Monitor>, sources: Sources) {
         monitor
             .snapshot
             .send_replace(Some(Arc::clone(&evaluator.previous)));
-        let _ = timeout(limits::INTERVAL, monitor.refresh.notified()).await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = monitor.refresh.notified() => {}
+        }
     }
 }
 

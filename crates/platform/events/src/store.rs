@@ -162,7 +162,10 @@ impl Store {
         for summary in state.limit.due(now) {
             self.shared.push(&mut state, summary);
         }
-        self.shared.save_and_wake(state);
+        match state.progress.is_due(state.ring.last_id(), now) {
+            true => self.shared.save_and_wake(state),
+            false => self.shared.wake(state),
+        }
     }
 
     /// Events that pass a filter, oldest first: the first ones after `since_id` where given, else

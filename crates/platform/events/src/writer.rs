@@ -88,7 +88,7 @@ impl Progress {
     }
 
     /// Something is to be written or synced now.
-    fn is_due(&self, last_id: u64, now: Duration) -> bool {
+    pub(crate) fn is_due(&self, last_id: u64, now: Duration) -> bool {
         let rests = self
             .fault
             .as_ref()
