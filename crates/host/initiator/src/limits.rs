@@ -125,12 +125,6 @@ pub const RECEIVE_BYTES: usize = 256 * 1024;
 pub const TURN: Duration = Duration::from_secs(1);
 /// How often a shard polls its exports' tasks in one turn at most.
 pub const TASK_ROUNDS: usize = 4;
-/// Requests of an export in one turn after which the shard polls instead of sleeping.
-pub const POLL_BATCH_MIN: u32 = 8;
-/// Time for which it then polls, for each of these requests.
-pub const POLL_TIME_PER_REQUEST: Duration = Duration::from_micros(10);
-/// Longest such time.
-pub const POLL_TIME_MAX: Duration = Duration::from_micros(300);
 /// Events that a slow listener may lag behind.
 pub const EVENTS: usize = 256;
 /// How often what handles show of their paths is made anew while there is traffic.

@@ -209,10 +209,6 @@ pub(crate) struct Shard {
     attached: HashMap<u32, Attached>,
     due: BTreeSet<(Instant, u32)>,
     touched: Vec<u32>,
-    /// Requests submitted in this turn.
-    submitted: u32,
-    /// The shard polls instead of sleeping until then.
-    polls_until: Instant,
     stopping: bool,
 }
 
@@ -250,8 +246,6 @@ impl Shard {
     pub(crate) fn new(reactor: Reactor<()>, inbox: Arc<Inbox>) -> Self {
         Self {
             tasks: Vec::new(),
-            submitted: 0,
-            polls_until: reactor.now(),
             reactor,
             inbox,
             attached: HashMap::new(),
@@ -269,8 +263,7 @@ impl Shard {
             let wait = self.due.first().map_or(limits::TURN, |(at, _)| {
                 at.saturating_duration_since(self.reactor.now())
             });
-            let polls = self.polls();
-            let wait = if !polls && self.inbox.may_sleep() {
+            let wait = if self.inbox.may_sleep() {
                 wait
             } else {
                 Duration::ZERO
@@ -278,9 +271,6 @@ impl Shard {
             if let Err(error) = self.reactor.turn(Some(wait), &mut events) {
                 tracing::error!(%error, "an initiator shard is exiting: cannot wait for I/O");
                 return false;
-            }
-            if polls && events.is_empty() {
-                thread::yield_now();
             }
             for event in events.drain(..) {
                 if let Event::Io(completion) = event {
@@ -293,16 +283,6 @@ impl Shard {
             self.run_tasks(&mut messages);
         }
         true
-    }
-
-    /// Whether to poll in the next turn. After an export's batch of requests, waking up would take longer than the batch.
-    fn polls(&mut self) -> bool {
-        let (now, submitted) = (self.reactor.now(), std::mem::take(&mut self.submitted));
-        if submitted >= limits::POLL_BATCH_MIN && !self.tasks.is_empty() {
-            let time = limits::POLL_TIME_PER_REQUEST * submitted;
-            self.polls_until = now + time.min(limits::POLL_TIME_MAX);
-        }
-        now < self.polls_until
     }
 
     fn take_messages(&mut self, messages: &mut Vec<Message>) {
@@ -356,7 +336,6 @@ impl Shard {
                     return;
                 };
                 attached.tickets += 1;
-                self.submitted += 1;
                 let ticket = attached.tickets;
                 attached.promises.insert(ticket, promise);
                 attached.core.submit(now, ticket, operation);
