@@ -9,6 +9,7 @@ import pytest
 from cluster.clustered import ask, sanctum
 from cluster.guests import owner
 from cluster.judge import image_of
+from cluster.site import STORAGE
 from cluster.test_saving import has_memory, large_vm, wait_for_stage
 from export.nbd_client import FLUSH, WRITE, Client
 from harness import programs, wait
@@ -63,7 +64,8 @@ def test_a_guest_is_not_saved_on_a_disk_that_has_lost_writes(context):
     """The SAN reports the loss while QEMU saves the guest, and QEMU ignores that."""
     with large_vm(context, timeout=120) as place:
         node = owner(place, VM)
-        place.mend()
+        for each in place.nodes:
+            place.slow(each, STORAGE, None)
         assert succeeds(node, _WRITE)
         place.power_off(place.san)
         stopping = node.start([str(node.programs / "sanctum"), "vm", "stop", VM])
