@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -13,10 +14,10 @@ from cluster.site import STORAGE
 from cluster.test_saving import has_memory, large_vm, wait_for_stage
 from export.nbd_client import FLUSH, WRITE, Client
 from harness import programs, wait
-from vms.changing import VM, process, settled, two_pools, vm
-from vms.site import BRIDGE, pooled
+from vms.changing import DISK, VM, keeps_writing, process, qemu_events, settled, start_counter, two_pools, vm
+from vms.site import BRIDGE, disk_file, pooled
 
-_WRITE, _FLUSH = (WRITE, 0, 4096, bytes(4096)), (FLUSH,)
+_WRITE, _FLUSH = (WRITE, 1 << 20, 4096, bytes(4096)), (FLUSH,)
 
 
 def qemu(node):
@@ -80,17 +81,58 @@ def test_a_guest_is_not_saved_on_a_disk_that_has_lost_writes(context):
         assert not has_memory(owner(place, VM))
 
 
-@pytest.mark.timeout(600)
-def test_long_a_vm_that_the_previous_release_started_restarts_too(context):
+@contextlib.contextmanager
+def previous_release(context):
     if not (previous := os.environ.get("SANCTUM_PREVIOUS")):
         pytest.skip("SANCTUM_PREVIOUS is not set")
     with pooled(context, secure_boot=False, programs=Path(previous)) as place:
+        yield place
+
+
+def upgrade(place):
+    for node in place.nodes:
+        node.kill_service()
+        node.install(programs.directory())
+        node.serve()
+        wait.until("both nodes are up", lambda n=node: all(one["state"] == "up" for one in ask(n, "cluster", "status")["nodes"]), 90)
+
+
+@pytest.mark.timeout(600)
+def test_long_a_vm_that_the_previous_release_started_restarts_too(context):
+    with previous_release(context) as place:
         first = create_idle_vm(place)
-        for node in place.nodes:
-            node.kill_service()
-            node.install(programs.directory())
-            node.serve()
-            wait.until("both nodes are up", lambda n=node: all(one["state"] == "up" for one in ask(n, "cluster", "status")["nodes"]), 90)
+        upgrade(place)
         assert succeeds(settled(place), _WRITE) and qemu(settled(place)) == first
         cut_the_power(place)
         expect_restart(place, first)
+
+
+@pytest.mark.timeout(600)
+def test_long_a_vm_whose_loss_the_previous_release_ignored_restarts_after_the_upgrade(context):
+    with previous_release(context) as place:
+        first = create_idle_vm(place)
+        assert succeeds(settled(place), _WRITE)
+        cut_the_power(place)
+        assert not succeeds(settled(place), _FLUSH)
+        assert succeeds(settled(place), _FLUSH) and qemu(settled(place)) == first
+        upgrade(place)
+        expect_restart(place, first)
+
+
+@pytest.mark.timeout(600)
+def test_long_a_failed_request_to_an_attach_process_of_the_previous_release_is_not_repeated(context):
+    """A failed write stands for a loss that the process could not log."""
+    with previous_release(context) as place:
+        start_counter(place)
+        first = qemu(settled(place))
+        upgrade(place)
+        assert keeps_writing(place) == 1 and qemu(settled(place)) == first
+        image = disk_file(place, DISK)
+        with qemu_events(settled(place)) as events:
+            subprocess.run(["chattr", "+i", image], check=True)
+            try:
+                assert "BLOCK_IO_ERROR" in events
+            finally:
+                subprocess.run(["chattr", "-i", image], check=True)
+        expect_restart(place, first)
+        assert keeps_writing(place) == 2

@@ -148,6 +148,9 @@ pub struct Property {
 pub struct BlockDrive {
     /// The node that the drive uses.
     pub inserted: Option<Node>,
+    /// `ok`, or why a request has paused the guest: `nospace` or `failed`.
+    #[serde(default, rename = "io-status")]
+    pub io_status: String,
 }
 
 /// A block job.

@@ -13,7 +13,7 @@ use std::process::Stdio;
 use cluster::guest::{DiskPath, Transport};
 use cluster::machine::{Bus, Drive, Machine};
 use qmp::command::{Node, QueryNodes, Resize};
-use qmp::device::{DeleteNode, ListObject, Reopen, SetIoThread};
+use qmp::device::{DeleteNode, ListObject, QueryDrives, Reopen, SetIoThread};
 use qmp::job::AddNode;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use serde_json::{Value, json};
@@ -186,6 +186,19 @@ pub async fn use_vhost_user(
 pub async fn is_on_vhost_user(monitor: &mut Monitor, drive: &Drive) -> Result<bool, MonitorError> {
     let nodes = nodes_of(monitor, drive.number).await?;
     Ok(only_node(&nodes, drive).is_some_and(|node| node.file.contains(DRIVER)))
+}
+
+/// Whether a request of this drive has paused the guest, for another reason than a lack of space.
+///
+/// # Errors
+/// QEMU does not answer.
+#[boxed::future]
+pub async fn has_failed(monitor: &mut Monitor, number: u8) -> Result<bool, MonitorError> {
+    let drives = monitor.ask(&QueryDrives {}).await?.into_iter();
+    Ok(drives
+        .filter(|drive| drive.io_status == "failed")
+        .filter_map(|drive| drive.inserted)
+        .any(|node| is_node_of(&node, number)))
 }
 
 /// Returns a drive to NBD. A mirror needs that, because only NBD reports which blocks are allocated.

@@ -1,10 +1,12 @@
 //! Shares a VM's memory with its attach processes, and switches its disks to vhost-user.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, io};
 
 use cluster::machine::Drive;
 use command_fds::{CommandFdExt, FdMapping};
+use qmp::command::Quit;
 use vm::{Monitor, MonitorError, disk_path};
 
 use super::devices::disk_socket;
@@ -44,10 +46,9 @@ impl Guest<'_> {
         let export = |resource: &str| self.export(resource);
         let mut ready = Vec::new();
         for (drive, _) in disk_path::switchable(monitor, self.machine, export).await? {
-            let nbd = host.records.device(self.place, &drive.on)?;
-            let socket = nbd.with_file_name(attach::VHOST_USER_SOCKET);
-            // The attach process of an earlier release has no such socket.
-            if socket.exists() && self.responds(host, drive).await {
+            if let Some(socket) = self.vhost_user_socket(host, drive)?
+                && self.responds(host, drive).await
+            {
                 ready.push((drive, socket));
             }
         }
@@ -72,6 +73,12 @@ impl Guest<'_> {
         result
     }
 
+    /// The attach process of an earlier release has no such socket.
+    fn vhost_user_socket(self, host: &Shared, drive: &Drive) -> Result<Option<PathBuf>, Trouble> {
+        let nbd = host.records.device(self.place, &drive.on)?;
+        Ok(Some(nbd.with_file_name(attach::VHOST_USER_SOCKET)).filter(|socket| socket.exists()))
+    }
+
     async fn responds(self, host: &Shared, drive: &Drive) -> bool {
         let socket = self.directory(host).join(disk_socket(drive.number));
         !host.disks.stall(self.place) && disk_path::responds(&socket, &self.export(&drive.on)).await
@@ -88,10 +95,35 @@ impl Guest<'_> {
         if self.check_disks(host).await.is_err() {
             return Ok(());
         }
+        Box::pin(self.refuse_unsafe_retry(host, monitor)).await?;
         if let Err(error) = Box::pin(self.use_nbd(host, monitor)).await {
             tracing::debug!(place = %self.place, %error, "cannot return a disk to NBD");
         }
         Ok(monitor.go_on().await?)
+    }
+
+    /// The attach process of an earlier release reports lost writes with one failed flush, so a retry would hide them.
+    async fn refuse_unsafe_retry(
+        self,
+        host: &Shared,
+        monitor: &mut Monitor,
+    ) -> Result<(), Trouble> {
+        let served = self.served();
+        for drive in &self.machine.drives {
+            if served.contains_key(&drive.number)
+                && self.vhost_user_socket(host, drive)?.is_none()
+                && disk_path::has_failed(monitor, drive.number).await?
+            {
+                // A shutdown would let the guest run again. QEMU may exit before it answers.
+                let _ = monitor.ask(&Quit {}).await;
+                let said = format!(
+                    "a request to disk {} failed, so the SAN may have lost writes",
+                    drive.on
+                );
+                return Err(Trouble::Gone { said });
+            }
+        }
+        Ok(())
     }
 
     async fn use_nbd(self, host: &Shared, monitor: &mut Monitor) -> Result<(), Trouble> {
