@@ -34,7 +34,7 @@
 //! - *A store is a voter.* [`VoterId`] is drawn with the store. A host with an empty disk is a new
 //!   voter that must be added, and the old one removed. A store that went back in time (a backup, a
 //!   checkpoint of a virtual machine) or that runs twice is found out by its peers, which remember
-//!   how far it had come; it ends with [`Failure::Restored`]. One case is not found out: when every
+//!   how far it had come; it ends with [`Failure::Restored`], also at every later start. One case is not found out: when every
 //!   peer that knew better restarted just then, before it had written anything more.
 //! - *A witness* ([`Member::witness`]) votes and keeps the log, so that two nodes and a witness
 //!   survive any one of them. It stands for election only when nobody else can lead: when it has

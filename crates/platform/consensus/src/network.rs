@@ -120,6 +120,15 @@ impl Post {
         self.end(failure);
     }
 
+    /// Ends this voter's part, also after a restart, because its store was rolled back or copied.
+    pub(crate) async fn fail_as_restored(&self) {
+        self.store.mark_restored();
+        self.end(Failure::Restored);
+        // The store has logged an error.
+        let _ = self.store.flush().await;
+        self.store.fail();
+    }
+
     /// Ends it, but leaves the store usable for a last write.
     pub(crate) fn end(&self, failure: Failure) {
         // The first one is the cause.
@@ -204,6 +213,9 @@ impl Post {
         request: &Request,
         patience: Duration,
     ) -> Result<Answer, AskError> {
+        if self.store.is_restored() {
+            return Err(Refusal::Restored.into());
+        }
         let message = message::encode(&self.header(to), request)?;
         let sent = self.transport.send(to, member, message, patience);
         let answer = tokio::time::timeout(patience, sent).await;
@@ -213,7 +225,7 @@ impl Post {
             let ours = self.store.identity();
             let meant = header.from == to && header.to == ours.voter;
             if refusal == Refusal::Restored && meant && header.cluster == ours.cluster {
-                self.fail(Failure::Restored);
+                self.fail_as_restored().await;
             }
             return Err(refusal.into());
         }

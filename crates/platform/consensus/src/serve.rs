@@ -4,7 +4,7 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use tokio::time::{Duration, Instant, sleep_until};
 
 use crate::engine::{Snapshot, SnapshotMeta, Types, Vote};
-use crate::error::{Failure, ProposeError};
+use crate::error::ProposeError;
 use crate::machine::Image;
 use crate::message::{self, Answer, Header, Part, Refusal, Request};
 use crate::voter::{Inner, Voter};
@@ -103,7 +103,7 @@ impl<M: StateMachine> Inner<M> {
             }
             Request::Restored(opening) => {
                 if opening == self.post.store.opening() {
-                    self.post.fail(Failure::Restored);
+                    self.post.fail_as_restored().await;
                 }
                 return Err(Refusal::Stopped);
             }

@@ -137,6 +137,9 @@ impl<M: StateMachine> Voter<M> {
         let driver = Driver::new(machine, store.clone());
         let machine = driver.state();
         let post = Arc::new(Post::new(store.clone(), timing, transport));
+        if store.is_restored() {
+            post.end(Failure::Restored);
+        }
         let links = Links {
             post: Arc::clone(&post),
         };

@@ -124,6 +124,8 @@ struct Inner {
     /// Changes that are on the disk.
     changes: AtomicU64,
     failed: AtomicBool,
+    /// A peer has found that the store was rolled back or copied.
+    restored: AtomicBool,
     /// Known to be committed; goes to the disk with the next change.
     committed: Mutex<Option<LogId>>,
     peers: Peers,
@@ -230,6 +232,7 @@ impl Store {
             .committed()?
             .filter(|committed| Some(*committed) <= held);
         let peers = Peers::new(reading.marks()?);
+        let restored = AtomicBool::new(reading.is_restored()?);
         drop(reading);
         let mut writing = Writing::begin(&database)?;
         writing.opening(opening)?;
@@ -242,6 +245,7 @@ impl Store {
                 written: Mutex::new(changes + 1),
                 changes: AtomicU64::new(changes + 1),
                 failed: AtomicBool::new(false),
+                restored,
                 committed: Mutex::new(committed),
                 peers,
                 blocking,
@@ -265,6 +269,16 @@ impl Store {
 
     pub(crate) fn peers(&self) -> &Peers {
         &self.inner.peers
+    }
+
+    pub(crate) fn is_restored(&self) -> bool {
+        self.inner.restored.load(Ordering::Acquire)
+    }
+
+    /// Makes every later change record that the store was rolled back or copied. Each opening counts as a change, so
+    /// the peers alone would accept the store again after enough restarts.
+    pub(crate) fn mark_restored(&self) {
+        self.inner.restored.store(true, Ordering::Release);
     }
 
     /// Ends all use: nothing is written or read any more.
@@ -404,6 +418,9 @@ impl Inner {
         work(&mut writing)?;
         writing.committed(*self.committed.lock())?;
         writing.marks(&self.peers.take_news())?;
+        if self.restored.load(Ordering::Acquire) {
+            writing.restored(true)?;
+        }
         let number = *written + 1;
         match lasting {
             Lasting::Now => writing.commit(number)?,
@@ -449,6 +466,7 @@ fn reform(database: &Database, identity: Identity, member: Member) -> Result<(),
     writing.append(&[alone])?;
     writing.vote(&Vote::new(term, identity.voter))?;
     writing.identity(identity)?;
+    writing.restored(false)?;
     writing.commit(changes + 1)
 }
 

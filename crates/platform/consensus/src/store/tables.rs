@@ -2,7 +2,7 @@
 //!
 //! | table | key | value |
 //! |---|---|---|
-//! | `facts` | a name | format, identity, opening, changes, vote, committed, purged |
+//! | `facts` | a name | format, identity, opening, changes, vote, committed, purged, restored |
 //! | `log` | index | an entry |
 //! | `snapshot` | `meta` or `image` | the last snapshot |
 //! | `peers` | voter | the newest that was seen of its store |
@@ -99,6 +99,10 @@ impl Reading {
 
     pub(super) fn opening(&self) -> Result<Option<Opening>, StoreError> {
         self.fact("opening")
+    }
+
+    pub(super) fn is_restored(&self) -> Result<bool, StoreError> {
+        Ok(self.fact("restored")?.unwrap_or(false))
     }
 
     pub(super) fn vote(&self) -> Result<Option<Vote>, StoreError> {
@@ -261,6 +265,10 @@ impl Writing {
 
     pub(super) fn opening(&mut self, opening: Opening) -> Result<(), StoreError> {
         self.fact("opening", &opening)
+    }
+
+    pub(super) fn restored(&mut self, restored: bool) -> Result<(), StoreError> {
+        self.fact("restored", &restored)
     }
 
     pub(super) fn vote(&mut self, vote: &Vote) -> Result<(), StoreError> {

@@ -293,10 +293,14 @@ fn a_restored_store_is_found_out_and_stops() {
         sleep(Duration::from_secs(1)).await;
         cluster.kill(restored, false).await;
         cluster.hosts[restored].disk = backup;
-        cluster.start(restored).await;
-        let failure = || cluster.state(restored).unwrap().failure;
-        within("the end of the restored store", || failure().is_some()).await;
-        assert_eq!(failure(), Some(Failure::Restored));
+        // Each start counts as a change of the store.
+        for _ in 0..30 {
+            cluster.start(restored).await;
+            let failure = || cluster.state(restored).unwrap().failure;
+            within("the end of the restored store", || failure().is_some()).await;
+            assert_eq!(failure(), Some(Failure::Restored));
+            cluster.kill(restored, false).await;
+        }
         cluster.settle().await.unwrap();
     });
 }
