@@ -106,7 +106,7 @@ pub enum Step {
     Preempt(Vec<Key>),
     /// The unit is reserved.
     Reserve,
-    /// It is ours, and nobody else's.
+    /// The cluster holds the reservation, and no earlier owner is registered.
     Nothing,
 }
 
@@ -168,7 +168,9 @@ pub fn step(owner: Owner, told: &[Registrant]) -> Step {
         .collect();
     olds.sort_unstable();
     olds.dedup();
-    let held = |entry: &Registrant| entry.key == owner.key() && entry.holds == Some(KIND);
+    // Behind a gate, a later key of a canceled migration can hold it. Every registrant may write under that reservation too.
+    let held =
+        |entry: &Registrant| Owner(entry.key.0).tag() == owner.tag() && entry.holds == Some(KIND);
     match told.iter().any(held) {
         _ if !olds.is_empty() => Step::Preempt(olds),
         true => Step::Nothing,
@@ -226,6 +228,9 @@ mod tests {
         // A machine was to move there.
         assert_eq!(refusal(US, &told, true), None);
         assert_eq!(step(US, &told), Step::Nothing);
+        // That node's registration has inherited its earlier reservation.
+        let inherited = [entry(US, false), entry(owner(7, 1, 11), true)];
+        assert_eq!(step(US, &inherited), Step::Nothing);
         // Two of one epoch cannot be; where it is, neither goes on.
         assert!(refusal(US, &[entry(owner(7, 1, 10), false)], false).is_some());
         for (stranger, gated) in [(Owner(1), false), (owner(8, 2, 3), true)] {

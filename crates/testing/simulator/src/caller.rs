@@ -78,8 +78,8 @@ pub(crate) struct Caller {
     pub(crate) gated: bool,
     /// Under a cluster: the key is registered.
     pub(crate) registered: bool,
-    /// Under a cluster: the unit is reserved.
-    pub(crate) reserved: bool,
+    /// Under a cluster: the key that held the reservation after the last RESERVE.
+    pub(crate) reserved: Option<u64>,
     /// Under a cluster whose SAN has a gate: it writes, and has yet to take away what earlier owners have left.
     pub(crate) late: bool,
     /// At the end: what has been verified.
@@ -114,7 +114,7 @@ impl Caller {
             doubtful: None,
             gated: plan.target.gate,
             registered: false,
-            reserved: false,
+            reserved: None,
             late: false,
             verified: BTreeSet::new(),
             wrote_last: false,
@@ -137,7 +137,7 @@ impl Caller {
             self.epoch += 1;
         }
         self.registered = false;
-        self.reserved = false;
+        self.reserved = None;
         self.late = false;
         self.under_way.clear();
         self.busy.clear();

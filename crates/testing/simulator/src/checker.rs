@@ -1,7 +1,7 @@
 //! What must never happen, judged from what callers asked and were told and from what landed on the
 //! medium. It knows nothing of sessions, paths or the initiator's books.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use thiserror::Error;
 
@@ -273,8 +273,8 @@ pub struct Checker {
     history: Vec<Vec<Moment>>,
     values: Vec<u64>,
     fences: BTreeMap<(usize, u32), Time>,
-    /// Handles that were told that their key is registered.
-    registered: BTreeSet<(usize, u32)>,
+    /// Handles that were told that their key is registered, and when.
+    registered: BTreeMap<(usize, u32), Time>,
     /// Of each host, blocks whose acknowledged writes no flush has covered, with their landing.
     unflushed: Vec<BTreeMap<u64, u64>>,
     /// Where a cluster counts the owners: the latest one that has written.
@@ -332,7 +332,7 @@ impl Checker {
             history: vec![vec![start]; blocks],
             values: vec![0; blocks],
             fences: BTreeMap::new(),
-            registered: BTreeSet::new(),
+            registered: BTreeMap::new(),
             unflushed: vec![BTreeMap::new(); hosts],
             newest: None,
             guests: Lineage::default(),
@@ -404,8 +404,11 @@ impl Checker {
         self.counts.unknown += u64::from(matches!(end, End::Unknown | End::GivenUp));
         self.counts.lost += u64::from(end == End::Lost);
         // A handle that was never told that it is registered does not live by it.
-        let living = self.registered.contains(&(host, epoch));
-        let fenced = self.fences.get(&(host, epoch)).filter(|_| living);
+        let registered = self.registered.get(&(host, epoch));
+        // A claim that was preempted between the registrations of two paths learns of that by reading the keys.
+        let reads_keys = matches!(self.operations[id as usize - 1].kind, Kind::ReadKeys);
+        let counts = |at: &&Time| registered.is_some_and(|since| !reads_keys || *at >= since);
+        let fenced = self.fences.get(&(host, epoch)).filter(counts);
         if end == End::Ok && fenced.is_some_and(|at| submitted > *at) {
             self.report(Violation::Dead {
                 operation: id,
@@ -423,7 +426,7 @@ impl Checker {
                 self.unflushed[host].clear();
             }
             (Kind::Register, End::Ok) => {
-                self.registered.insert((host, epoch));
+                self.registered.entry((host, epoch)).or_insert(now);
             }
             (Kind::PreemptAndAbort { host, epoch }, End::Ok) => {
                 self.counts.fences += 1;

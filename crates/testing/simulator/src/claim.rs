@@ -48,6 +48,9 @@ impl crate::caller::Caller {
             self.registered = end == End::Ok;
             return;
         }
+        if matches!(kind, Kind::Reserve) {
+            self.reserved = keys.first().copied();
+        }
         match (kind, end) {
             (Kind::Register, End::Ok) => {
                 self.registered = true;
@@ -63,7 +66,7 @@ impl crate::caller::Caller {
                 self.act(ctx, boot, keys);
             }
             (Kind::Reserve, End::Ok) => {
-                self.reserved = true;
+                self.reserved = Some(key);
                 self.step(ctx, boot, Kind::ReadKeys, Request::ReadKeys);
             }
             (Kind::PreemptAndAbort { host, epoch }, End::Unknown) => {
@@ -86,7 +89,7 @@ impl crate::caller::Caller {
     fn act(&mut self, ctx: &mut Context, boot: u32, keys: &[u64]) {
         let own = key_of(self.host, self.epoch);
         let keys: Vec<Key> = keys.iter().copied().map(Key).collect();
-        let told = registrants(&keys, self.reserved.then_some((Key(own), KIND)));
+        let told = registrants(&keys, self.reserved.map(|key| (Key(key), KIND)));
         let preempted = self.registered && !keys.contains(&Key(own));
         if preempted || owner::refusal(Owner(own), &told, self.gated).is_some() {
             return self.die(ctx, boot, Standing::Left);

@@ -159,7 +159,7 @@ pub enum Request {
 pub struct Answer {
     /// Data of a read.
     pub data: Vec<u8>,
-    /// Keys.
+    /// The registered keys; after a RESERVE that failed, the holder's key.
     pub keys: Vec<u64>,
 }
 

@@ -308,11 +308,13 @@ impl Real {
     }
 
     fn confirmed(&mut self, ticket: u64, key: u64, result: &Result<core::Answer, OpError>) {
+        let mut answer = Answer::default();
         let end = match result {
             Ok(core::Answer::Data(buffer)) => {
                 let holder = client::reservation(buffer)
                     .ok()
                     .and_then(|it| it.reservation);
+                answer.keys.extend(holder.map(|(key, _)| key.0));
                 let wanted = (Key(key), Type::WriteExclusiveRegistrantsOnly);
                 if holder == Some(wanted) {
                     End::Ok
@@ -326,7 +328,7 @@ impl Real {
         self.pending.push(Action::Complete {
             ticket,
             end,
-            answer: Answer::default(),
+            answer,
         });
     }
 
