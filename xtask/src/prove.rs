@@ -159,9 +159,14 @@ impl Prove {
                 let seeds = ("SANCTUM_SEEDS", "10000");
                 unit(root, "binary_id(lun::crashes)", "snapshots: ", seeds)
             })],
-            "clusters" => vec![measured("simulated clusters", || {
-                simulate(root, self.clusters, &["--clusters"])
-            })],
+            "clusters" => vec![
+                measured("simulated clusters", || {
+                    simulate(root, self.clusters, &["--clusters"])
+                }),
+                measured("simulated clusters with a disk witness", || {
+                    simulate(root, self.clusters, &["--clusters", "--disk-witness"])
+                }),
+            ],
             "failovers" => vec![measured("nodes that lose their power", || {
                 let mut run = Run::suite(root, &["cluster", "-k", "failover_times"]);
                 run.command

@@ -57,7 +57,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["cluster"],
             &["vm"],
             &["vm-image"],
-            &["resource", "validation"],
+            &["disk-witness", "resource", "validation"],
             &["node"],
             &["cluster-ops"],
         ],

@@ -324,8 +324,13 @@ impl<M: StateMachine> Inner<M> {
                 return;
             }
             let lost = heard.leader.map(|(leader, _)| leader);
-            let mut others = members.voters.iter().filter(|(_, member)| !member.witness);
-            let only = others.all(|(id, _)| heard.refused.contains_key(id) || lost == Some(*id));
+            let mut others = members
+                .voters
+                .iter()
+                .filter(|(id, member)| !member.witness && !heard.refused.contains_key(id));
+            // A witness that has just started does not know which voter led.
+            let is_lost = |id: VoterId| lost.is_none_or(|lost| lost == id);
+            let only = others.next().is_none_or(|(id, _)| is_lost(*id)) && others.next().is_none();
             let pause = if only && !heard.refused.is_empty() {
                 timing.heartbeat
             } else if heard.at.elapsed() > timing.rescue {

@@ -38,6 +38,9 @@ struct Cli {
     /// Whole failover clusters in place of single hosts.
     #[arg(long, conflicts_with = "hosts", group = "sweep")]
     clusters: bool,
+    /// The clusters have a disk witness instead of a witness host.
+    #[arg(long, requires = "clusters")]
+    disk_witness: bool,
     /// A device on a drive whose power is cut, in place of hosts.
     #[arg(long, conflicts_with = "hosts", group = "sweep")]
     power: bool,
@@ -76,6 +79,7 @@ fn main() -> ExitCode {
         let sweep = sweep::Sweep {
             seeds,
             within: cli.seconds.map(Duration::from_secs),
+            disk_witness: cli.disk_witness,
             trace: cli.trace,
             keep_going: cli.keep_going,
         };

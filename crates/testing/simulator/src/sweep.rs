@@ -19,6 +19,8 @@ pub(crate) struct Sweep {
     pub(crate) seeds: std::ops::Range<u64>,
     /// No run begins later than this.
     pub(crate) within: Option<Duration>,
+    /// Clusters have a disk witness.
+    pub(crate) disk_witness: bool,
     /// Prints what happened, one line for each event.
     pub(crate) trace: bool,
     /// Goes on after a run that breaks a promise.
@@ -108,7 +110,11 @@ impl Sweep {
     }
 
     fn cluster(&self, seed: u64, counts: &Mutex<Counts>) -> bool {
-        let verdict = run(Plan::new(seed), self.mode());
+        let (plan, option) = match self.disk_witness {
+            true => (Plan::with_disk_witness(seed), " --disk-witness"),
+            false => (Plan::new(seed), ""),
+        };
+        let verdict = run(plan, self.mode());
         counts.lock().add(&verdict.counts);
         let mut out = std::io::stdout().lock();
         for line in &verdict.lines {
@@ -121,7 +127,7 @@ impl Sweep {
         let _ = writeln!(
             out,
             "seed {seed} at {at}: {found}\n  \
-             cargo run -p simulator -- --clusters --seed {seed} --trace"
+             cargo run -p simulator -- --clusters{option} --seed {seed} --trace"
         );
         false
     }

@@ -1,7 +1,9 @@
 //! Whole clusters: a few seeds in which nothing may go wrong, and rules left out, of which each has to show.
 //! The long run is `simulator --clusters --seeds A..B`.
 
-use simulator::site::{Counts, Flaw, Odds, Outage, Plan, Verdict, replacement, run};
+use simulator::site::{
+    Counts, Flaw, Odds, Outage, Plan, Verdict, WitnessCase, WitnessFlaw, replacement, run,
+};
 use simulator::storage::{self, Rule};
 use simulator::trace::Mode;
 
@@ -161,6 +163,84 @@ fn a_guest_that_ran_on_where_it_was() {
         plan.travels = 500;
     };
     missed(Flaw::SaysGone, slips, "MEMORY");
+}
+
+#[test]
+fn seeds_with_a_disk_witness() {
+    let mut counts = Counts::default();
+    // 96 preempts a claim between two paths. In 1070, a canceled migration keeps a disk's reservation.
+    for seed in (0..10).chain([96, 1070]) {
+        let verdict = run(Plan::with_disk_witness(seed), Mode::Off);
+        assert_eq!(verdict.found, None, "seed {seed}");
+        counts.add(&verdict.counts);
+    }
+    assert!(counts.witness_starts > 20, "{counts:?}");
+}
+
+#[test]
+fn the_cases_of_a_disk_witness() {
+    let seeds = std::env::var("SANCTUM_SEEDS").map_or(1, |seeds| seeds.parse().unwrap());
+    let cases = [
+        (WitnessCase::Split, 2),
+        (WitnessCase::HolderDies, 2),
+        (WitnessCase::HolderFreezes, 2),
+        (WitnessCase::HolderIsCutOff, 2),
+        (WitnessCase::HolderDiesAhead, 2),
+        (WitnessCase::LunLost, 2),
+        (WitnessCase::PartitionInTime, 2),
+        (WitnessCase::RolledBack, 2),
+        (WitnessCase::HolderIsIsolated, 4),
+    ];
+    let mut failures = Vec::new();
+    for (case, nodes) in cases {
+        for seed in 0..seeds {
+            let mut plan = Plan::with_disk_witness(seed);
+            (plan.nodes, plan.odds) = (nodes, Odds::default());
+            plan.outage = Some(Outage::Witness(case));
+            let found = run(plan, Mode::Off).found;
+            failures.extend(found.map(|(at, it)| format!("{case:?}, seed {seed} at {at}: {it}")));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn leases_that_only_an_earlier_holder_of_the_disk_witness_knows() {
+    let change = |plan: &mut Plan| {
+        witness_ahead(plan);
+        plan.disk_witness = true;
+    };
+    missed(Flaw::IgnoresWitness, change, "TWICE");
+}
+
+#[test]
+fn the_disk_witness_needs_each_of_its_rules() {
+    let flaws = [
+        (WitnessFlaw::PreemptsNobody, "WRITER"),
+        (WitnessFlaw::AbortsNothing, "WRITER"),
+        (WitnessFlaw::ReservesNothing, "WRITER"),
+        (WitnessFlaw::OpensEarly, "FORGOTTEN"),
+        (WitnessFlaw::NoGate, "TWICE"),
+        (WitnessFlaw::EarlierHeartbeat, "did not see"),
+        (WitnessFlaw::RegistersAgain, "WRITER"),
+        (WitnessFlaw::IgnoresLostRegistration, "WRITER"),
+        (WitnessFlaw::Releases, "WRITER"),
+    ];
+    for (flaw, wanted) in flaws {
+        let change = |plan: &mut Plan| {
+            (plan.disk_witness, plan.nodes, plan.persists) = (true, 2, false);
+            plan.calm = plan.calm.min(2000);
+            plan.odds = Odds {
+                part: 2,
+                freeze: 2,
+                kill: 1,
+                san: 1,
+                failures: true,
+                ..Odds::default()
+            };
+        };
+        missed(Flaw::Witness(flaw), change, wanted);
+    }
 }
 
 #[test]

@@ -26,6 +26,8 @@ pub(super) enum Who {
     Host(usize),
     /// The QEMUs of a host.
     Guest(usize),
+    /// The witness LUN, for the commands of a host.
+    Array(usize),
     /// Messages from one host to another.
     Wire(usize, usize),
 }
@@ -38,6 +40,7 @@ impl Who {
             Self::Traveller => 3,
             Self::Host(host) => 100 + host as u64,
             Self::Guest(host) => 1000 + host as u64,
+            Self::Array(host) => 2000 + host as u64,
             Self::Wire(from, to) => 10_000 + 100 * from as u64 + to as u64,
         }
     }

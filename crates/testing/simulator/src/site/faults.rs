@@ -152,7 +152,8 @@ impl Site {
     fn part(self: &Arc<Self>) {
         let (host, millis) = (self.any(self.machines.len()), self.lasts());
         self.trace(|| format!("host {host} is cut off for {millis} ms"));
-        let others: Vec<usize> = (0..self.machines.len())
+        let keeps_array = self.plan.disk_witness && self.dice(1) == 0;
+        let others: Vec<usize> = (0..self.machines.len() - usize::from(keeps_array))
             .filter(|other| *other != host)
             .collect();
         for other in &others {

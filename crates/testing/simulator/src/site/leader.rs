@@ -116,6 +116,9 @@ impl Site {
         to: usize,
         of: usize,
     ) -> Option<(u64, Option<Instant>)> {
+        if self.is_array(to) {
+            return self.ask_witness_for_contact(from, of).await;
+        }
         self.pass(from, to).await;
         let there = self.machines[to].service()?;
         // The term first: what is heard after that counts.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use cluster::model::Epoch;
 use cluster::{Ears, Place};
 use consensus::{ClusterId, Identity, Memory, Options, Sensitivity, Store, Voter, VoterId};
+use disk_witness::DiskWitness;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -18,10 +19,10 @@ use super::wires::Port;
 use super::{Site, leader, moves, now, runner};
 
 /// The consensus of the cluster.
-const CONSENSUS: ClusterId = ClusterId(0xc1);
+pub(super) const CONSENSUS: ClusterId = ClusterId(0xc1);
 
 /// A voter's snapshots are made early, so that members need them.
-const OPTIONS: Options = Options {
+pub(super) const OPTIONS: Options = Options {
     sensitivity: Sensitivity::Fast,
     log_before_snapshot: 60,
     log_kept: 20,
@@ -54,6 +55,7 @@ pub(super) struct Service {
     /// Services of a host are numbered.
     pub(super) life: u64,
     pub(super) voter: Voter<Database>,
+    pub(super) witness: Arc<DiskWitness<Database>>,
     pub(super) ears: Arc<Mutex<Ears<usize>>>,
     /// When a heartbeat of each other node last came back.
     pub(super) beats: Arc<Mutex<BTreeMap<usize, (Instant, String)>>>,
@@ -124,6 +126,9 @@ impl Machine {
 impl Site {
     /// Starts the service of a host, unless it runs.
     pub(super) async fn start(self: &Arc<Self>, index: usize) {
+        if self.is_array(index) {
+            return self.array.start();
+        }
         let machine = &self.machines[index];
         let mut tasks = machine.tasks.lock().await;
         if tasks.is_some() {
@@ -136,6 +141,7 @@ impl Site {
         let port = Arc::new(Port {
             site: Arc::clone(self),
             from: index,
+            host: index,
         });
         let database = Database::new(&self.journal);
         let started = match Store::in_memory(&machine.store, identity) {
@@ -154,12 +160,21 @@ impl Site {
         let service = Service {
             life,
             voter,
+            witness: Arc::default(),
             ears: Arc::default(),
             beats: Arc::default(),
         };
         self.trace(|| format!("host {index} starts, life {life}"));
         *machine.service.lock() = Some(service.clone());
         let mut set = JoinSet::new();
+        if self.plan.disk_witness {
+            let (site, same) = (Arc::clone(self), service.clone());
+            set.spawn(
+                machine
+                    .pause
+                    .keep(super::disk_witness::run(site, index, same)),
+            );
+        }
         if index < self.plan.nodes {
             let (site, same) = (Arc::clone(self), service.clone());
             set.spawn(machine.pause.keep(runner::run(site, index, same)));
@@ -177,6 +192,9 @@ impl Site {
         let machine = &self.machines[index];
         let mut tasks = machine.tasks.lock().await;
         self.trace(|| format!("host {index} is killed, power {power}"));
+        if self.is_array(index) {
+            return self.stop_array();
+        }
         let service = machine.service.lock().take();
         if index < self.plan.nodes {
             self.disks.kill(index, power);
@@ -194,6 +212,7 @@ impl Site {
         let keeps = || !power || self.chance.one_in(Who::Host(index), 2);
         machine.store.cut(keeps);
         if let Some(service) = service {
+            service.witness.stop().await;
             service.voter.stop().await;
         }
     }

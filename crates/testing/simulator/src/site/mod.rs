@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `cluster`: database, planner, agent, mover, what a leader sees, who votes | real |
 //! | `consensus`: a voter on each host, over disks in memory | real |
+//! | `disk-witness`, with `--disk-witness` | real, over a model of its LUN (`array`) |
 //! | `attach::owner`, `initiator::core`, `iscsi`, `scsi` with its epoch gate | real, in a [`World`](crate::world::World) for each cluster disk |
 //! | `runner`, `leader`, `hands`, `moves` | ours, after crates `node` and `resource`: what joins these to sockets, processes and the kernel |
 //! | `guests` | ours, after crates `vm` and `resource`: QEMUs, and memory on its way from one to another |
@@ -47,11 +48,14 @@
 //!   begun. Guests neither pause nor keep their memory on a disk, and none keeps reservations.
 //! - Nobody looks at a disk's registrations any more once its claim is complete. What was registered for a guest that does
 //!   not come always stays, as it does with `attach` where the SAN does not answer.
+//! - The store of a disk witness is written without delay. Only its heartbeat sector and reservations have latency.
 //! - Each message arrives once. Copies over several networks, TLS and signatures are crate `node`'s matter.
 //! - A seed makes the same trouble again, and mostly the same run. Tokio draws lots among tasks that wait for
 //!   one watch: where two of them ask for something in the same millisecond, a run may go another way.
 
+mod array;
 mod chance;
+mod disk_witness;
 mod disks;
 mod faults;
 mod founding;
@@ -66,6 +70,7 @@ pub mod replacement;
 mod runner;
 mod wires;
 mod witness_ahead;
+mod witness_cases;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,9 +84,12 @@ use fastrand::Rng;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
+pub use self::array::WitnessFlaw;
 pub use self::faults::Odds;
 pub use self::outage::Outage;
+pub use self::witness_cases::WitnessCase;
 
+use self::array::Array;
 use self::chance::{Chance, Who};
 use self::disks::Disks;
 use self::founding::{DISKS, GUEST, ROLES};
@@ -121,6 +129,8 @@ pub enum Flaw {
     ReadsStale,
     /// A node says that all of a virtual machine has gone although the last part has failed, and its guest has run on.
     SaysGone,
+    /// A rule of the disk witness.
+    Witness(WitnessFlaw),
 }
 
 /// What a run is like.
@@ -130,6 +140,8 @@ pub struct Plan {
     pub seed: u64,
     /// Nodes; the witness is one more host.
     pub nodes: usize,
+    /// That host is only an array, and the nodes run the witness from its LUN.
+    pub disk_witness: bool,
     /// How long there is trouble.
     pub time: Duration,
     /// Longest time between two troubles, in milliseconds.
@@ -156,6 +168,7 @@ impl Plan {
         Self {
             seed,
             nodes: rng.usize(2..=4),
+            disk_witness: false,
             time: Duration::from_secs(rng.u64(10..=40)),
             calm: rng.u64(500..=6000),
             odds: Odds::draw(&mut rng),
@@ -164,6 +177,17 @@ impl Plan {
             travels: rng.u64(500..=8000),
             flaw: None,
             outage: None,
+        }
+    }
+
+    /// The run of a seed with a disk witness. Most have two nodes, because those depend on it.
+    #[must_use]
+    pub fn with_disk_witness(seed: u64) -> Self {
+        let plan = Self::new(seed);
+        Self {
+            nodes: if seed % 4 == 3 { plan.nodes } else { 2 },
+            disk_witness: true,
+            ..plan
         }
     }
 }
@@ -183,6 +207,8 @@ pub struct Counts {
     pub resumed: u64,
     /// Guests that were started from their disk.
     pub started: u64,
+    /// Starts of a disk witness.
+    pub witness_starts: u64,
 }
 
 impl Counts {
@@ -194,6 +220,7 @@ impl Counts {
         self.moved += other.moved;
         self.resumed += other.resumed;
         self.started += other.started;
+        self.witness_starts += other.witness_starts;
     }
 }
 
@@ -217,6 +244,7 @@ struct Site {
     chance: Chance,
     wires: Wires,
     disks: Disks,
+    array: Array,
     /// The nodes, then the host of the SAN and the witness.
     machines: Vec<Machine>,
     journal: Arc<Journal>,
@@ -278,6 +306,7 @@ impl Site {
             chance: Chance::new(plan.seed),
             wires: Wires::new(plan.nodes + 1),
             disks: Disks::new(&plan, &DISKS, mode),
+            array: Array::default(),
             machines: machines
                 .map(|index| Machine::new(index, voter(index)))
                 .collect(),
@@ -438,6 +467,10 @@ impl Site {
         if let Some(host) = apart {
             return Some(format!("the database of host {host}"));
         }
+        let is_current = |(_, witness): (_, Voter<Database>)| witness.look(|it| it.state == state);
+        if self.plan.disk_witness && !self.running_witness().is_some_and(is_current) {
+            return Some("the database of the disk witness".to_owned());
+        }
         let node = state.nodes.values().find(|node| node.life != Life::Up);
         if let Some(node) = node {
             return Some(format!("node {}", node.name));
@@ -514,6 +547,7 @@ impl Site {
                 moved: tally.moved,
                 resumed: tally.resumed,
                 started: tally.started,
+                witness_starts: self.array.starts(),
             },
             lines,
             sum: trace.sum() ^ self.disks.sum(),

@@ -1,13 +1,14 @@
 //! Directed runs in which the SAN is unreachable for all nodes or for one, or the leader is lost.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::model::{Epoch, NodeId};
 use tokio::time::sleep;
 
 use super::founding::GUEST;
-use super::{LOOK_EVERY, Site, WELL_WITHIN, host_of, now};
+use super::{LOOK_EVERY, Site, WELL_WITHIN, WitnessCase, host_of, now};
 
 /// How long the outage lasts.
 const OUTAGE: Duration = Duration::from_secs(180);
@@ -24,12 +25,17 @@ pub enum Outage {
     Owner,
     /// The leader, when only the witness has its last commit: its address must move within one lease.
     WitnessAhead,
+    /// A case of the disk witness.
+    Witness(WitnessCase),
 }
 
 impl Site {
-    pub(super) async fn outage(&self, outage: Outage) -> Result<(), String> {
+    pub(super) async fn outage(self: &Arc<Self>, outage: Outage) -> Result<(), String> {
         if outage == Outage::WitnessAhead {
             return self.lose_leader_behind_witness().await;
+        }
+        if let Outage::Witness(case) = outage {
+            return self.witness_case(case).await;
         }
         self.until(WELL_WITHIN, || self.unwell()).await?;
         let (before, starts) = (self.placements(), self.tally.lock().started);

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::chance::Who;
-use super::{Site, now};
+use super::{Site, node_of, now};
 
 /// What lies between hosts.
 #[derive(Debug)]
@@ -62,6 +62,9 @@ impl Site {
     /// Returns when a message has arrived; one that is lost never does, and its sender sees nothing but its
     /// own patience end. A host that stands still neither sends nor receives.
     pub(super) async fn pass(&self, from: usize, to: usize) {
+        if from == to {
+            return;
+        }
         self.machines[from].pause.over().await;
         let slow = self.wires.inside.lock().slow;
         let takes = 200 + self.chance.within(Who::Wire(from, to), 800 + slow);
@@ -72,17 +75,24 @@ impl Site {
         self.machines[to].pause.over().await;
     }
 
+    /// `from` is the member that sends, and `host` is where it runs.
     async fn bring(
         &self,
-        from: usize,
+        (from, host): (usize, usize),
         to: VoterId,
         message: Vec<u8>,
     ) -> Result<Vec<u8>, SendError> {
         let nobody = || SendError::NotSent("nobody there".to_owned());
         let there = self.machines.iter().find(|it| it.voter == to);
         let there = there.ok_or_else(nobody)?;
-        self.pass(from, there.index).await;
+        if self.is_array(there.index) {
+            return self.ask_witness(from, message).await;
+        }
+        self.pass(host, there.index).await;
         let service = there.service().ok_or_else(nobody)?;
+        if self.is_array(from) {
+            service.witness.note_holder(node_of(host));
+        }
         if !service.ears.lock().hear(now(), from) {
             return Err(SendError::NotSent("given up".to_owned()));
         }
@@ -94,7 +104,7 @@ impl Site {
         if there.service().is_none_or(|now| now.life != service.life) {
             return Err(lost("nobody there any more"));
         }
-        self.pass(there.index, from).await;
+        self.pass(there.index, host).await;
         Ok(answer)
     }
 }
@@ -103,6 +113,8 @@ impl Site {
 pub(super) struct Port {
     pub(super) site: Arc<Site>,
     pub(super) from: usize,
+    /// Differs from `from` only for a disk witness.
+    pub(super) host: usize,
 }
 
 impl Transport for Port {
@@ -113,6 +125,6 @@ impl Transport for Port {
         message: Vec<u8>,
         _: Duration,
     ) -> Sending<'a> {
-        Box::pin(self.site.bring(self.from, to, message))
+        Box::pin(self.site.bring((self.from, self.host), to, message))
     }
 }

@@ -11,9 +11,9 @@ use super::machine::Run;
 use super::{PACE, Site, WELL_WITHIN, node_of, now};
 
 /// The role whose address is watched.
-const ROLE: &str = "loose";
+pub(super) const ROLE: &str = "loose";
 /// Time beyond the lease for the placement, the probe and the new owner's next lease.
-const MARGIN: Duration = Duration::from_millis(500);
+pub(super) const MARGIN: Duration = Duration::from_millis(500);
 /// The longest time for which only the witness hears the leader, in milliseconds.
 const APART_MAX: u64 = 6000;
 
@@ -60,7 +60,7 @@ impl Site {
         self.until(Timing::of(PACE).lease + MARGIN, stays).await
     }
 
-    fn has_address(&self, host: usize) -> bool {
+    pub(super) fn has_address(&self, host: usize) -> bool {
         let kernel = self.machines[host].kernel.lock();
         let mut runs = kernel.runs.iter().filter(|(place, _)| place.role == ROLE);
         runs.any(|(_, run)| matches!(run, Run::Address(until) if now() < *until))
