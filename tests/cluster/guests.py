@@ -99,8 +99,9 @@ def owner(place: Site, name: str, by: Machine | None = None) -> Machine:
 class Counter:
     """Watches the number on a disk, where the SAN keeps it."""
 
-    def __init__(self, place: Site, disk: str, pace: float = 0.005) -> None:
-        self._file = os.open(image_of(place, disk), os.O_RDWR)
+    def __init__(self, place: Site, disk: str | Path, pace: float = 0.005) -> None:
+        """`disk` is a device of the SAN, or the path of an image."""
+        self._file = os.open(disk if isinstance(disk, Path) else image_of(place, disk), os.O_RDWR)
         self._pace = pace
         self.last, self.starts, self.longest, self._changed = 0, 0, 0.0, time.monotonic()
         self._stop = threading.Event()

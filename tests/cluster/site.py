@@ -61,6 +61,8 @@ class Segment:
         """Gives a host a bridge that is in this network, too, by a cable of its own."""
         cable = self.bridges[node.label] = self.switch.plug(node)
         node.command("ip", "link", "add", name, "type", "bridge", "forward_delay", "0")
+        # Otherwise the bridge answers for the host's other addresses, and its cable bypasses a cut.
+        node.command("sh", "-c", f"echo 1 > /proc/sys/net/ipv4/conf/{name}/arp_ignore")
         node.command("ip", "link", "set", "dev", cable.left.name, "master", name)
         node.command("ip", "link", "set", "dev", name, "up")
 

@@ -284,6 +284,7 @@ function Glance({ cluster }: { cluster: Cluster }) {
   const voters = cluster.voters.map(
     ({ name, witness, silent }) => `${name}${witness ? " (witness)" : ""}${silent ? " (not responding)" : ""}`,
   );
+  const disk = cluster.disk_witness;
   const reasons = cluster.voters.map(({ name, silent }) => silent && `${name}: ${silent}`);
   return (
     <Facts
@@ -296,6 +297,16 @@ function Glance({ cluster }: { cluster: Cluster }) {
             {voters.join(", ")}
             <Details lines={reasons} />
           </>,
+        ],
+        [
+          "Witness disk",
+          disk && (
+            <>
+              {`LUN ${disk.lun} of ${disk.target}, `}
+              {disk.error ? `unusable from ${cluster.told_by}` : disk.holder ? `held by ${disk.holder}` : "not held"}
+              <Details lines={[disk.error]} />
+            </>
+          ),
         ],
         ["Heartbeat timeout", labelOf(cluster.sensitivity)],
         ["Reported by", cluster.told_by],

@@ -25,7 +25,7 @@ export function lifecycleActions(cluster: Cluster, { open, ask, onClose }: Dialo
   const removal = (
     <Workflow
       title="Remove witness"
-      about={`Without ${witness}, a cluster of two nodes stops if one particular node fails.`}
+      about={`Without a witness, a cluster of two nodes stops if one particular node fails.${cluster.disk_witness ? " The witness LUN is erased." : ""}`}
       send={() => client.DELETE("/api/v1/cluster/witness")}
       onClose={onClose}
     />

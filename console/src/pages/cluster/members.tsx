@@ -1,92 +1,90 @@
 /** Adds a node, and sets or replaces the witness. */
 
 import { useState } from "react";
-import { client, type Schemas } from "../../api/client";
-import { answerOf } from "../../parts/act";
-import { FormDialog } from "../../parts/dialog";
-import { TextField } from "../../parts/fields";
+import { client } from "../../api/client";
+import { ChoiceField, TextField } from "../../parts/fields";
 import { Browse } from "../../parts/hosts";
-import { allDone, Process } from "../../parts/process";
+import { type Closable, Workflow } from "../../parts/workflow";
 import type { Cluster } from "./acts";
+import { hasLogin, hasLun, LoginFields, LunFields, loginOf, lunOf, useArrayLun } from "./array";
 import { wrongToken } from "./token";
 
 export const witnessOf = (cluster: Cluster) => cluster.voters.find((voter) => voter.witness)?.name;
 
-export const AddNode = ({ onClose }: { onClose: () => void }) => (
-  <Admit
-    title="Add node"
-    about="The host must reach the cluster's networks and SANs, and have the programs that the roles need."
-    label="Join token"
-    purpose="join"
-    send={(token) => answerOf(client.POST("/api/v1/cluster/nodes", { body: { token } }))}
-    onClose={onClose}
-  />
-);
-
-export function SetWitness({ cluster, onClose }: { cluster: Cluster; onClose: () => void }) {
-  const [previous] = useState(witnessOf(cluster));
+export function AddNode({ onClose }: Closable) {
+  const [token, setToken] = useState("");
   return (
-    <Admit
+    <Workflow
+      title="Add node"
+      about="The host must reach the cluster's networks and SANs, and have the programs that the roles need."
+      wrong={!token || Boolean(wrongToken(token, "join"))}
+      send={() => client.POST("/api/v1/cluster/nodes", { body: { token: token.trim() } })}
+      onClose={onClose}
+    >
+      <TokenFields label="Join token" purpose="join" value={token} onChange={setToken} />
+    </Workflow>
+  );
+}
+
+export function SetWitness({ cluster, onClose }: Closable & { cluster: Cluster }) {
+  const [previous] = useState(witnessOf(cluster));
+  const [kind, setKind] = useState<"host" | "disk">(cluster.disk_witness ? "disk" : "host");
+  const [token, setToken] = useState("");
+  const lun = useArrayLun();
+  const isDisk = kind === "disk";
+  const send = () =>
+    isDisk
+      ? client.POST("/api/v1/cluster/witness/disk", { body: { ...lunOf(lun.values), ...loginOf(lun.values) } })
+      : client.POST("/api/v1/cluster/witness", { body: { token: token.trim() } });
+  return (
+    <Workflow
       title={previous ? "Replace witness" : "Set witness"}
       about={
         previous
-          ? `The new witness takes over the quorum vote of ${previous}. Roles keep running.`
-          : "The witness is a host outside the cluster, usually the SAN. It breaks the tie when nodes lose contact. A new witness replaces any previous one."
+          ? "The new witness takes over the quorum vote of the current one. Roles keep running."
+          : "The witness is a third vote, which breaks the tie when nodes lose contact."
       }
-      label="Witness token"
-      purpose="witness"
-      send={(token) => answerOf(client.POST("/api/v1/cluster/witness", { body: { token } }))}
-      onClose={onClose}
-    />
-  );
-}
-
-interface AdmitProps {
-  title: string;
-  about: string;
-  label: string;
-  purpose: "join" | "witness";
-  send: (token: string) => Promise<Schemas["ProcessReport"]>;
-  onClose: () => void;
-}
-
-function Admit({ title, about, label, purpose, send, onClose }: AdmitProps) {
-  const [token, setToken] = useState("");
-  const [report, setReport] = useState<Schemas["ProcessReport"]>();
-  const wrong = wrongToken(token, purpose);
-  const save = async () => {
-    // A token works once, so the dialog ends with the report even if a step has failed.
-    if (report) return true;
-    setReport(await send(token.trim()));
-    return false;
-  };
-  const close = report && (allDone(report) ? "Done" : "Dismiss");
-  return (
-    <FormDialog
-      title={title}
-      about={about}
-      save={close ?? title}
-      done={Boolean(report)}
-      wrong={!token || Boolean(wrong)}
-      onSave={save}
+      wrong={isDisk ? !hasLun(lun.values) || !hasLogin(lun.values) : !token || Boolean(wrongToken(token, "witness"))}
+      send={send}
       onClose={onClose}
     >
-      {report ? (
-        <Process report={report} />
-      ) : (
+      <ChoiceField
+        label="Type"
+        value={kind}
+        onChange={setKind}
+        options={[
+          ["host", "Host", "A Sanctum host outside the cluster, usually the SAN."],
+          ["disk", "Disk", "A blank LUN of at least 2 GB on an iSCSI array."],
+        ]}
+      />
+      {isDisk ? (
         <>
-          <Browse label="Use a known host" purpose={purpose} onToken={setToken} />
-          <TextField
-            label={label}
-            value={token}
-            onChange={setToken}
-            wrong={wrong}
-            help={`Create the token on that host's Cluster page or with \`sanctum host token --for ${purpose}\`.`}
-            autoComplete="off"
-            required
-          />
+          <LoginFields form={lun} />
+          <LunFields form={lun} />
         </>
+      ) : (
+        <TokenFields label="Witness token" purpose="witness" value={token} onChange={setToken} />
       )}
-    </FormDialog>
+    </Workflow>
   );
 }
+
+interface TokenProps {
+  label: string;
+  purpose: "join" | "witness";
+  value: string;
+  onChange: (token: string) => void;
+}
+
+const TokenFields = ({ purpose, ...field }: TokenProps) => (
+  <>
+    <Browse label="Use a known host" purpose={purpose} onToken={field.onChange} />
+    <TextField
+      {...field}
+      wrong={wrongToken(field.value, purpose)}
+      help={`Create the token on that host's Cluster page or with \`sanctum host token --for ${purpose}\`.`}
+      autoComplete="off"
+      required
+    />
+  </>
+);

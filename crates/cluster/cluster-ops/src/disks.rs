@@ -14,6 +14,31 @@ use crate::members::{contact, look};
 use crate::outcome::Part;
 use crate::progress::{Progress, StepError};
 
+/// Where the nodes reach a LUN of a third-party array.
+#[derive(Clone, Copy)]
+pub struct LunAddress<'a> {
+    /// Name of the iSCSI target.
+    pub target: &'a str,
+    /// LUN number.
+    pub lun: u16,
+    /// The target's portals.
+    pub portals: &'a [SocketAddr],
+    /// The nodes' CHAP user name and secret.
+    pub chap: Option<(&'a str, &'a str)>,
+}
+
+impl std::fmt::Display for LunAddress<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "LUN {} of {}", self.lun, self.target)
+    }
+}
+
+impl std::fmt::Debug for LunAddress<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
 /// A LUN that is to become a cluster disk.
 #[derive(Clone, Copy, Debug)]
 pub struct NewDisk<'a> {
@@ -119,7 +144,8 @@ pub async fn add_third_party(
             ));
         }
         let identity = identify.await?;
-        let sealed = chap.map(|chap| seal(&node, new.name, chap)).transpose()?;
+        let secret = format!("chap.disk.{}", new.name);
+        let sealed = chap.map(|chap| seal(&node, &secret, chap)).transpose()?;
         let (chap, set_secret) = sealed.unzip();
         let disk = Disk {
             target: new.target.to_owned(),
@@ -146,12 +172,12 @@ pub async fn add_third_party(
 }
 
 /// The CHAP account of a disk, and the command that stores its encrypted secret.
-fn seal(
+pub(crate) fn seal(
     node: &Node,
-    disk: &str,
+    name: &str,
     (user, secret): (&str, &str),
 ) -> Result<(Account, Command), StepError> {
-    let name = format!("chap.disk.{disk}");
+    let name = name.to_owned();
     let sealed = node.keyring().seal(&name, secret.as_bytes());
     let advice = "check the sanctumd log on this host";
     let sealed = sealed.map_err(|error| StepError::new(error.to_string(), advice))?;

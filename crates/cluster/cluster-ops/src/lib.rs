@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod disk_witness;
 pub mod disks;
 mod error;
 mod host;

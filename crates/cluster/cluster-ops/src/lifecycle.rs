@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cluster::command::Command;
 use cluster::model::{Sensitivity, Wish};
 use ipnet::IpNet;
+use node::disk_witness::WitnessLun;
 use node::node::Node;
 use node::trust::Purpose;
 use tokio::time::timeout;
@@ -136,6 +137,9 @@ pub async fn destroy(
     }
     // A failure is in the report, and does not keep the cluster.
     let _ = progress.step("stop all roles", stop_roles(&node)).await;
+    if let Some(lun) = WitnessLun::current(&node) {
+        crate::disk_witness::remove(&node, &lun, progress).await;
+    }
     let own = host.trust().fingerprint().to_string();
     let (name, members, sans) = look(&node, |state| {
         let sans = state.disks.values().filter_map(|disk| disk.gate.clone());
@@ -209,6 +213,12 @@ pub async fn force_quorum(
         return Err(Error::HasQuorum);
     }
     progress.ends_with(Part::Voter(node.member().voter().id().0), false);
+    if look(&node, |state| state.disk_witness.is_some()) {
+        progress.advise(
+            "the disk witness is removed, but an old node could still form a quorum with its LUN: delete the LUN before \
+             such a node starts, and set a new witness with `sanctum cluster witness set` when there are two nodes",
+        );
+    }
     // The node's store is closed and opened again.
     drop(node);
     let work = async {

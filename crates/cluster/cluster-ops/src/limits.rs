@@ -28,3 +28,6 @@ pub(crate) const CATCH_UP_POLL: Duration = Duration::from_secs(1);
 
 /// How long a workflow that is known to be incomplete waits for quorum to list its changes.
 pub(crate) const OUTCOME_DETAILS_TIME: Duration = Duration::from_secs(30);
+
+/// How long a new disk witness may take to receive the database, which has at most 32 MiB, and the nodes to log in.
+pub(crate) const WITNESS_TIME_MAX: Duration = Duration::from_secs(30);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use cluster::State;
-use cluster::model::NodeId;
+use cluster::model::{Helper, NodeId};
 use node::admit::Guest;
 use node::consensus::VoterId;
 use node::links::Place;
@@ -111,14 +111,9 @@ pub(crate) fn place_of(
 
 /// Waits until a member no longer votes or leads; false on timeout. Stopping it earlier could lose the quorum.
 pub(crate) async fn wait_until_not_voter(node: &Node, id: VoterId) -> bool {
-    let voter = node.member().voter();
-    let mut state = voter.watch();
+    let mut state = node.member().voter().watch();
     let without = async {
-        loop {
-            let members = voter.members();
-            if !members.changing && !members.is_voter(id) && voter.state().leader != Some(id) {
-                return;
-            }
+        while node.member().depends_on(id) {
             // A membership change does not always notify the watcher.
             let _ = timeout(limits::VOTERS_POLL, state.changed()).await;
         }
@@ -151,4 +146,26 @@ pub(crate) async fn leave(host: &ClusterHost, what: &str, progress: &mut Progres
         Ok(String::new())
     };
     progress.step(what, work).await.is_ok()
+}
+
+/// Tells a former witness to leave once it is no longer a voter. It remains a voter while the quorum depends on it.
+pub(crate) async fn retire_witness(
+    node: &Node,
+    witness: &Helper,
+    is_down: bool,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let name = &witness.name;
+    let place = place_of(name, &witness.host, &witness.addresses)?;
+    let is_free = match witness.voter {
+        Some(voter) => wait_until_not_voter(node, voter).await,
+        None => true,
+    };
+    if is_down || !is_free || !dismiss(node, name, &place, progress).await {
+        let cluster = look(node, |state| state.settings.name.clone());
+        progress.advise(format!(
+            "run `sanctum cluster forget --witness-of {cluster}` on {name} when it is back"
+        ));
+    }
+    Ok(())
 }

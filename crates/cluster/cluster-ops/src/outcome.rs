@@ -64,7 +64,10 @@ impl LastChange {
                 .nodes
                 .values()
                 .any(|it| (&it.name, &it.host) == (name, own)),
-            Part::Witness(_) => state.witness().is_some_and(|it| it.1.host == *own),
+            Part::Witness(_) => match &state.disk_witness {
+                Some(disk) => disk.voter.to_string() == *own,
+                None => state.witness().is_some_and(|it| it.1.host == *own),
+            },
             Part::Disk(name) => state.disks.get(name).is_some_and(|it| it.identity == *own),
             Part::Pool(name) => state.pools.get(name).is_some_and(|it| {
                 it.sans
@@ -81,7 +84,7 @@ fn parts(state: &State) -> BTreeSet<Part> {
     let mut all = BTreeSet::from([Part::Membership]);
     let nodes = state.nodes.values().filter(|node| !node.is_vacant());
     all.extend(nodes.map(|node| Part::Node(node.name.clone())));
-    all.extend(state.witness().map(|it| Part::Witness(it.1.name.clone())));
+    all.extend(state.any_witness().map(|it| Part::Witness(it.0.to_owned())));
     let services = state
         .helpers
         .keys()

@@ -63,7 +63,7 @@ pub async fn restore(
     if !wanted.force {
         progress.done("check that the old cluster is not running".to_owned());
     }
-    if witness.is_none() && backup.state.witness().is_some() {
+    if witness.is_none() && backup.state.any_witness().is_some() {
         progress.advise("set the witness again with `sanctum cluster witness set`");
     }
     let state = backup.state.restored(seen, wanted.age_seconds);

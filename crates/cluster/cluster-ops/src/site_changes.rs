@@ -305,7 +305,7 @@ fn separate(state: &State, role: ServiceRole) -> impl Iterator<Item = Service> {
 }
 
 fn lacks_witness(state: &State) -> bool {
-    state.witness().is_none() && state.nodes.len() > 1
+    state.any_witness().is_none() && state.nodes.len() > 1
 }
 
 /// A witness host, otherwise a separate SAN.

@@ -1,13 +1,15 @@
 //! Workflows that set and remove the cluster's witness.
 
-use cluster::model::Helper;
+use cluster::model::DiskWitness;
 use node::admit::{self, Guest};
+use node::disk_witness::WitnessLun;
 use node::node::Node;
 use node::trust::Purpose;
 
+use crate::disk_witness;
 use crate::error::Error;
 use crate::host::ClusterHost;
-use crate::members::{contact, dismiss, look, place_of, wait_until_not_voter};
+use crate::members::{contact, look, retire_witness, wait_until_not_voter};
 use crate::outcome::Part;
 use crate::progress::Progress;
 
@@ -22,7 +24,8 @@ pub async fn set(
     let guest = contact(host, token, Purpose::Witness).await?;
     let is_down = look(&node, |state| state.witness_lost);
     let previous = look(&node, |state| state.witness().map(|(_, one)| one.clone()));
-    if previous.is_none() {
+    let disk = WitnessLun::current(&node);
+    if previous.is_none() && disk.is_none() {
         progress.ends_with_new(
             Part::Witness(guest.introduction.name.clone()),
             guest.fingerprint(),
@@ -31,7 +34,12 @@ pub async fn set(
     let is_set = join(&node, &guest, progress).await;
     let name = guest.introduction.name;
     if let Some(previous) = previous.filter(|previous| is_set && previous.name != name) {
-        retire(&node, &previous, is_down, progress).await?;
+        retire_witness(&node, &previous, is_down, progress).await?;
+    }
+    if let Some(disk) = disk.filter(|_| is_set)
+        && wait_until_not_voter(&node, disk.witness().voter).await
+    {
+        disk_witness::release(&disk, progress).await;
     }
     Ok(name)
 }
@@ -40,6 +48,10 @@ pub async fn set(
 #[boxed::future]
 pub async fn remove(host: &ClusterHost, progress: &mut Progress) -> Result<String, Error> {
     let node = host.needed()?;
+    if let Some(lun) = WitnessLun::current(&node) {
+        disk_witness::remove(&node, &lun, progress).await;
+        return Ok(DiskWitness::NAME.to_owned());
+    }
     let witness = look(&node, |state| {
         let (name, helper) = state.witness()?;
         Some((helper.clone(), admit::demotion(state, name)?))
@@ -48,7 +60,7 @@ pub async fn remove(host: &ClusterHost, progress: &mut Progress) -> Result<Strin
     let is_down = look(&node, |state| state.witness_lost);
     node.member().ask(demotion).await?;
     progress.done(format!("remove witness {}", witness.name));
-    retire(&node, &witness, is_down, progress).await?;
+    retire_witness(&node, &witness, is_down, progress).await?;
     Ok(witness.name)
 }
 
@@ -69,28 +81,6 @@ pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) ->
         ));
     }
     is_set
-}
-
-/// Tells a former witness to leave once it is no longer a voter. It remains a voter while the quorum depends on it.
-async fn retire(
-    node: &Node,
-    witness: &Helper,
-    is_down: bool,
-    progress: &mut Progress,
-) -> Result<(), Error> {
-    let name = &witness.name;
-    let place = place_of(name, &witness.host, &witness.addresses)?;
-    let is_free = match witness.voter {
-        Some(voter) => wait_until_not_voter(node, voter).await,
-        None => true,
-    };
-    if is_down || !is_free || !dismiss(node, name, &place, progress).await {
-        let cluster = look(node, |state| state.settings.name.clone());
-        progress.advise(format!(
-            "run `sanctum cluster forget --witness-of {cluster}` on {name} when it is back"
-        ));
-    }
-    Ok(())
 }
 
 /// The node that has one of the host's IP addresses.

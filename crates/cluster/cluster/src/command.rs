@@ -17,8 +17,8 @@ use crate::devices::Step;
 use crate::events::Note;
 use crate::guest::{Ending, Journey, Moves};
 use crate::model::{
-    Boot, Disk, Epoch, Helper, Landing, Millis, Network, Node, NodeId, NodeWish, Reached, Role,
-    Sensitivity, Settings, Wait, Wish,
+    Boot, Disk, DiskWitness, Epoch, Helper, Landing, Millis, Network, Node, NodeId, NodeWish,
+    Reached, Role, Sensitivity, Settings, Wait, Wish,
 };
 use crate::pool::PoolCommand;
 use crate::room::Capacity;
@@ -210,6 +210,16 @@ pub enum Command {
     RemoveHelper {
         /// Its name.
         name: String,
+    },
+    /// Makes a prepared LUN the witness of a cluster that has none.
+    SetDiskWitness {
+        /// The witness.
+        witness: DiskWitness,
+    },
+    /// Removes the disk witness and its secret.
+    RemoveDiskWitness {
+        /// Its voter.
+        voter: VoterId,
     },
     /// Says what a network is for.
     SetNetwork {
@@ -583,7 +593,11 @@ impl Command {
             },
             _ => matches!(
                 self,
-                Self::Site { .. } | Self::Storage { .. } | Self::Vm { .. }
+                Self::Site { .. }
+                    | Self::Storage { .. }
+                    | Self::Vm { .. }
+                    | Self::SetDiskWitness { .. }
+                    | Self::RemoveDiskWitness { .. }
             ),
         }
     }
@@ -664,6 +678,7 @@ impl Command {
                 }
                 | Self::Site { .. }
                 | Self::SetHelper { .. }
+                | Self::SetDiskWitness { .. }
                 | Self::Vm { .. }
                 | Self::Device {
                     step: Step::Begin(_),
@@ -685,6 +700,7 @@ impl Command {
                     | Self::RemoveNode { .. }
                     | Self::WishNode { .. }
                     | Self::RemoveHelper { .. }
+                    | Self::RemoveDiskWitness { .. }
                     | Self::SetNetwork { .. }
                     | Self::RemoveSecret { .. }
                     | Self::RemoveDisk { .. }

@@ -183,12 +183,12 @@ catalogue! {
         "Run `sanctum cluster forget` on the nodes where quorum was not forced, then add them again with `sanctum \
          cluster node add`.";
     WitnessLost = 210, "witness-lost", Warning, "The witness is unreachable.",
-        "The witness host or the network to it is down. One more failure may cost the cluster its quorum.",
-        "Check the witness host and its network, or replace the witness with `sanctum cluster witness set`.";
+        "The witness host or disk, or the network to it, is down. One more failure may cost the cluster its quorum.",
+        "Check the witness and its network, or replace the witness with `sanctum cluster witness set`.";
     WitnessBack = 211, "witness-back", Info, "The witness is reachable again.", "", "";
     WitnessFailing = 212, "witness-failing", Error, "The witness cannot save the cluster state.",
-        "The cluster database on the witness cannot be written, or has exceeded its size limit.",
-        "Check the disk and free space on the witness host, then run `sanctum cluster witness set` again.";
+        "The cluster database on the witness cannot be written, was rolled back, or has exceeded its size limit.",
+        "Check the witness's disk and its free space, then run `sanctum cluster witness set` again.";
     RoleStarted = 300, "role-started", Info, "The role is starting.", "", "";
     RoleMoved = 301, "role-moved", Info, "The role is moving to another node.", "", "";
     RoleStopped = 302, "role-stopped", Info, "The role was stopped.", "", "";

@@ -101,7 +101,7 @@ pub use votes::{Step, step, voters};
 /// | 5 | records shared by the nodes (users, alerts), maintenance, and the DNS name of the cluster |
 /// | 6 | cluster disks with several gateways |
 /// | 7 | pools, templates, hot-plug, VLANs, Secure Boot and TPM |
-/// | 8 | sites and their replicated storage; boot orders, BIOS UUIDs, disconnected NICs, IDE, e1000, vmxnet3 and more than six SATA disks; renaming, labels, disk limits and temporary VMs |
+/// | 8 | sites and their replicated storage; boot orders, BIOS UUIDs, disconnected NICs, IDE, e1000, vmxnet3 and more than six SATA disks; renaming, labels, disk limits and temporary VMs; the disk witness |
 pub const FEATURE_LEVEL: u32 = 8;
 
 /// The level of sites.

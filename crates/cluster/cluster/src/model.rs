@@ -254,6 +254,23 @@ impl Helper {
     }
 }
 
+/// A witness whose store is on a shared LUN. One node at a time runs it.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct DiskWitness {
+    /// The voter, which the LUN's header names too.
+    pub voter: VoterId,
+    /// The LUN.
+    pub disk: Disk,
+}
+
+impl DiskWitness {
+    /// Its name among the voters, and its address as a member.
+    pub const NAME: &str = "disk";
+    /// The name of its CHAP secret. No host or cluster disk has a secret of this name.
+    pub const SECRET: &str = "chap.";
+}
+
 /// Purpose of a network. Heartbeats use all networks.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]

@@ -15,6 +15,7 @@ mod roles;
 mod shutdown;
 mod site;
 mod storage;
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -27,8 +28,8 @@ use crate::events::{Code, Event, Note, entry};
 use crate::guest::{Ending, Journey};
 use crate::inventory::Labels;
 use crate::model::{
-    Disk, Epoch, Helper, Kind, Life, Millis, Moving, Network, Node, NodeId, NodeWish, Order,
-    Placement, Reached, Resource, Role, Settings, Threshold,
+    Disk, DiskWitness, Epoch, Helper, Kind, Life, Millis, Moving, Network, Node, NodeId, NodeWish,
+    Order, Placement, Reached, Resource, Role, Settings, Threshold,
 };
 use crate::pool::{Intent, Pool};
 use crate::uplinks::LinkFaults;
@@ -57,6 +58,9 @@ pub struct State {
     pub last_node: NodeId,
     /// Witness and SANs, by name.
     pub helpers: BTreeMap<String, Helper>,
+    /// The witness, if it is a LUN instead of a helper.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_witness: Option<DiskWitness>,
     /// Present if the cluster is a site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<crate::site::Site>,
@@ -412,6 +416,8 @@ impl State {
             | Command::Upgrade
             | Command::SetHelper { .. }
             | Command::RemoveHelper { .. }
+            | Command::SetDiskWitness { .. }
+            | Command::RemoveDiskWitness { .. }
             | Command::SetNetwork { .. }
             | Command::SetRecord { .. }
             | Command::SetSecret { .. }
@@ -525,8 +531,8 @@ impl State {
     #[must_use]
     pub fn voters(&self) -> Voters {
         let nodes = self.nodes.iter().map(|(id, node)| (node.voter, Some(*id)));
-        let witness = self.witness().and_then(|(_, helper)| helper.voter);
-        nodes.chain(witness.map(|voter| (voter, None))).collect()
+        let witness = self.any_witness().map(|(_, voter)| (voter, None));
+        nodes.chain(witness).collect()
     }
 
     /// The helper that votes.
@@ -583,6 +589,9 @@ impl State {
     /// may have come after what this member has heard of.
     #[must_use]
     pub fn hears(&self, host: &str, voter: Option<VoterId>) -> bool {
+        if matches!(&self.disk_witness, Some(witness) if Some(witness.voter) == voter) {
+            return self.is_node(host);
+        }
         let nodes = self
             .nodes
             .values()
@@ -625,13 +634,9 @@ impl State {
     #[must_use]
     pub fn voter_name(&self, voter: VoterId) -> Option<&str> {
         let node = self.nodes.values().find(|node| node.voter == voter);
-        let helper = || {
-            self.helpers
-                .values()
-                .find(|helper| helper.voter == Some(voter))
-        };
+        let witness = self.any_witness().filter(|(_, own)| *own == voter);
         node.map(|node| node.name.as_str())
-            .or_else(|| helper().map(|helper| helper.name.as_str()))
+            .or_else(|| witness.map(|(name, _)| name))
     }
 }
 

@@ -22,7 +22,7 @@ pub fn voters(state: &State, now: &BTreeSet<VoterId>) -> BTreeSet<VoterId> {
         .filter(|node| node.life != Life::Down)
         .map(|node| node.voter)
         .collect();
-    let witness = state.witness().and_then(|(_, helper)| helper.voter);
+    let witness = state.any_witness().map(|(_, voter)| voter);
     let mut voters = live.clone();
     if live.len().is_multiple_of(2) || live.len() < 3 {
         voters.extend(witness);

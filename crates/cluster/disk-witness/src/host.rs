@@ -15,11 +15,17 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send +
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A command failed, or its outcome is unknown.
-    #[error("cannot use the witness disk: {0}")]
+    #[error("cannot use the LUN: {0}")]
     Lun(String),
     /// Another host's registration is in the way.
     #[error("cannot reserve the witness disk: {0}")]
     Refused(#[from] Refusal),
+    /// The LUN cannot be formatted or erased, because it holds this.
+    #[error("the LUN holds {0}")]
+    InUse(String),
+    /// The store does not open.
+    #[error("the database on the witness disk is damaged")]
+    Damaged,
     /// The voter did not start.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -65,7 +71,9 @@ pub trait Lun: Send + Sync {
 
 /// The node that may run a witness with the state machine `M`.
 pub trait Host<M>: Send + Sync {
-    /// Logs in to the LUN. No command of this node's earlier attachments may run after that.
+    /// The first 16 bits of the cluster's reservation keys.
+    fn tag(&self) -> u16;
+    /// Logs in to the LUN. No command of this node's earlier attachments may run under a key that this one registers.
     fn attach(&self) -> Pending<'_, Arc<dyn Lun>>;
     /// Whether this node has a recent heartbeat of another node.
     fn reaches(&self, voter: VoterId) -> bool;

@@ -1,7 +1,7 @@
 //! A witness whose store is on a shared LUN. The node that holds the LUN's reservation runs it.
 //!
-//! To Raft, this is one voter that crashes and restarts on another host. The crate has the rules, and does its I/O through
-//! [`Host`] and [`Lun`]. Only the simulator implements those so far; the service does not offer a disk witness yet.
+//! To Raft, this is one voter that crashes and restarts on another host. The rules do their I/O through [`Host`] and
+//! [`Lun`], so the simulator runs the same code. [`Attachment`] is the real LUN, and `layout.rs` has its format.
 //!
 //! # Safety
 //!
@@ -38,11 +38,18 @@
 
 #![forbid(unsafe_code)]
 
+mod attachment;
 mod claim;
+mod file;
 mod gate;
 mod host;
+mod layout;
+mod setup;
 mod turn;
 mod witness;
 
+pub use attachment::Attachment;
 pub use host::{Error, Heartbeat, Host, Lun, Pending};
+pub use layout::Header;
+pub use setup::Content;
 pub use witness::DiskWitness;

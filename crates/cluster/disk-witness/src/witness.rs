@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use attach::Owner;
 use cluster::model::NodeId;
-use consensus::{SendError, StateMachine, Timing, Voter};
+use consensus::{SendError, StateMachine, Timing, Voter, VoterId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +28,7 @@ struct Running<M: StateMachine> {
     gate: Arc<Gate>,
     /// No earlier holder has answered a message after this time.
     handed_over: Instant,
-    contacts: Mutex<BTreeMap<NodeId, Instant>>,
+    contacts: Mutex<BTreeMap<VoterId, Instant>>,
 }
 
 /// What stays the same for all attempts of a node.
@@ -91,7 +91,7 @@ impl<M: StateMachine> DiskWitness<M> {
     ///
     /// # Errors
     /// This node does not run the witness, or has lost it meanwhile.
-    pub async fn answer(&self, from: NodeId, message: &[u8]) -> Result<Vec<u8>, SendError> {
+    pub async fn answer(&self, from: VoterId, message: &[u8]) -> Result<Vec<u8>, SendError> {
         let running = self.running();
         let running = running.ok_or_else(|| SendError::NotSent(ENDED.to_owned()))?;
         running.contacts.lock().insert(from, Instant::now());
@@ -103,7 +103,7 @@ impl<M: StateMachine> DiskWitness<M> {
     }
 
     /// The witness's term, and the latest time at which it can have got a message of `node` that it answered.
-    pub async fn last_contact(&self, node: NodeId) -> Option<(u64, Instant)> {
+    pub async fn last_contact(&self, node: VoterId) -> Option<(u64, Instant)> {
         let running = self.running()?;
         // The term comes first, because a later contact must count.
         let term = running.voter.state().term;
@@ -129,7 +129,7 @@ impl<M: StateMachine> DiskWitness<M> {
                 // Claims with the same epoch refuse each other.
                 Error::Lun(_) | Error::Refused(_) => timing.heartbeat.mul_f64(fastrand::f64()),
                 // The other nodes go first.
-                Error::Start(_) | Error::Failed(_) | Error::NoQuorum => timing.rescue,
+                _ => timing.rescue,
             };
             sleep(period(&timing) + pause).await;
         }
@@ -157,11 +157,14 @@ impl<M: StateMachine> DiskWitness<M> {
             false => Instant::now(),
         };
         let (gate, heartbeats) = Gate::open(&*lun, owner, period(&context.timing));
-        tokio::select! {
+        let Err(error) = tokio::select! {
             biased;
             ended = heartbeats => ended,
             ended = self.vote(context, &*lun, gate, handed_over) => ended,
-        }
+        };
+        // A store that has only lost its LUN can be opened again at once.
+        lun.read_heartbeat().await?;
+        Err(error)
     }
 
     /// Returns the key for the claim, the last heartbeat, and when this node first saw that.
@@ -170,7 +173,7 @@ impl<M: StateMachine> DiskWitness<M> {
         context: &Context<'_, M>,
         lun: &dyn Lun,
     ) -> Result<(Owner, Option<Heartbeat>, Instant), Error> {
-        let tag = cluster::key::tag(context.own.cluster());
+        let tag = context.host.tag();
         let mut heartbeat = Streak::new(lun.read_heartbeat().await?);
         let mut since = Instant::now();
         let mut standing = Streak::new(context.standing(context.own));

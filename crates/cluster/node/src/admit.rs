@@ -267,6 +267,8 @@ pub async fn witness(node: &Node, guest: &Guest) -> Result<String, AdmitError> {
     if let Some(before) = before.filter(|before| *before != name) {
         commands.extend(voter.look(|state| demotion(state, &before)));
     }
+    let disk = voter.look(|state| Some(state.disk_witness.as_ref()?.voter));
+    commands.extend(disk.map(|voter| Command::RemoveDiskWitness { voter }));
     let helper = helper(guest, certificate, Some(VoterId(joined.voter)));
     commands.push(Command::SetHelper { helper });
     node.member().ask(Command::Each { commands }).await?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::events::{Code, Note};
-use cluster::model::{NodeId, Wait};
+use cluster::model::{DiskWitness, NodeId, Wait};
 use cluster::{Command, Contact, Seen, Signs, State, Step, last_leading_node, plan, step};
 use consensus::{Member, VoterId};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -48,7 +48,7 @@ async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
     let others = inner.look(wanted_members);
     let before = before.filter(|before| *before != inner.member.voter().id());
     let lost = before.and_then(|before| others.get(&before)?.address.parse::<Place>().ok());
-    let Some(lost) = lost else {
+    let Some((lost, lost_voter)) = lost.zip(before) else {
         return elected;
     };
     let own = inner.member.voter().id();
@@ -62,10 +62,7 @@ async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
         .iter()
         .filter(|(id, _)| **id != own && Some(**id) != before)
     {
-        let Ok(place) = member.address.parse::<Place>() else {
-            return elected;
-        };
-        let heard = last_contact(inner, &place, &lost.host, term).await;
+        let heard = last_contact(inner, (*id, member), (lost_voter, &lost.host), term).await;
         if heard.is_none() {
             tracing::debug!(%id, "a voter did not report its last contact with the previous leader");
             return elected;
@@ -82,15 +79,21 @@ async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
 /// so it gets one heartbeat to learn of the election.
 async fn last_contact(
     inner: &Inner,
-    member: &Place,
-    lost: &Fingerprint,
+    (id, member): (VoterId, &Member),
+    (lost_voter, lost): (VoterId, &Fingerprint),
     term: u64,
 ) -> Option<Instant> {
     let (links, timing) = (inner.member.links(), inner.timing);
     let end = crate::now() + timing.beat;
+    let (witness, limit) = (inner.member.disk_witness(), timing.silence / 2);
     while crate::now() < end {
-        let asked = links.call(member, route::HEARD, lost, timing.silence / 2);
-        let HeardOf { term: at, ago } = asked.await.ok()?;
+        let HeardOf { term: at, ago } = match witness.as_ref().filter(|it| it.voter() == id) {
+            Some(witness) => witness.heard(lost_voter, limit).await?,
+            None => {
+                let place = member.address.parse().ok()?;
+                links.call(&place, route::HEARD, lost, limit).await.ok()?
+            }
+        };
         if at >= term {
             return crate::now().checked_sub(Duration::from_millis(ago?));
         }
@@ -160,8 +163,8 @@ async fn lead(inner: &Arc<Inner>, term: u64, since: Since) {
 /// since when: a new leader knows nothing of it yet.
 fn see_witness(inner: &Inner, before: &mut Option<(bool, Instant)>) -> Option<Command> {
     let (name, voter, told) = inner.look(|state| {
-        let (name, helper) = state.witness()?;
-        Some((name.clone(), helper.voter?, state.witness_lost))
+        let (name, voter) = state.any_witness()?;
+        Some((name.to_owned(), voter, state.witness_lost))
     })?;
     let watch = inner.member.voter().watch();
     let is_silent = watch.borrow().silent.contains_key(&voter);
@@ -285,5 +288,13 @@ fn wanted_members(state: &State) -> BTreeMap<VoterId, Member> {
             member(&helper.name, &helper.host, &helper.addresses, true)?,
         ))
     });
-    nodes.chain(witness).collect()
+    let disk = state.disk_witness.iter().map(|disk| {
+        let member = Member {
+            name: DiskWitness::NAME.to_owned(),
+            address: DiskWitness::NAME.to_owned(),
+            witness: true,
+        };
+        (disk.voter, member)
+    });
+    nodes.chain(witness).chain(disk).collect()
 }

@@ -7,6 +7,7 @@ pub mod admit;
 pub mod beat;
 pub mod connector;
 mod devices;
+pub mod disk_witness;
 mod gateways;
 pub mod guests;
 pub mod home;

@@ -185,3 +185,9 @@ pub const SHUTDOWN_LINGER: Duration = Duration::from_secs(1);
 
 /// How long a split brain is reported after the last message from its other side.
 pub const SPLIT_BRAIN_AGE_MAX: Duration = Duration::from_secs(20);
+
+/// Time for a login to the witness disk.
+pub const WITNESS_LOGIN_TIME: Duration = Duration::from_secs(5);
+
+/// Pause after a failed login to the witness disk.
+pub const WITNESS_LOGIN_PAUSE: Duration = Duration::from_secs(1);

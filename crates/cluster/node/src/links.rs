@@ -566,13 +566,24 @@ impl Transport for Links {
     ) -> Sending<'a> {
         Box::pin(async move {
             let place: Place = member.address.parse().map_err(SendError::NotSent)?;
-            let cluster = self.inner.cluster.as_deref().unwrap_or_default();
-            let path = message_path(cluster);
-            let sent = self.post(&place, &path, message, patience).await;
-            sent.map_err(|error| match error {
-                CallError::Lost { .. } => SendError::Lost(error.to_string()),
-                error => SendError::NotSent(error.to_string()),
-            })
+            self.send_message(&place, message, patience).await
+        })
+    }
+}
+
+impl Links {
+    /// Sends a consensus message.
+    pub(crate) async fn send_message(
+        &self,
+        place: &Place,
+        message: Vec<u8>,
+        limit: Duration,
+    ) -> Result<Vec<u8>, SendError> {
+        let path = message_path(self.inner.cluster.as_deref().unwrap_or_default());
+        let sent = self.post(place, &path, message, limit).await;
+        sent.map_err(|error| match error {
+            CallError::Lost { .. } => SendError::Lost(error.to_string()),
+            error => SendError::NotSent(error.to_string()),
         })
     }
 }

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use trust::{Caller, Fingerprint, Office, Trust};
 
+use crate::disk_witness::Part;
 use crate::limits;
 use crate::links::Links;
 use crate::once::Once;
@@ -46,6 +47,9 @@ pub enum MessageRefused {
     /// See [`Member::stand_aside`].
     #[error("the node stands aside for a server with newer data")]
     Aside,
+    /// The message is for the disk witness, which has moved.
+    #[error("this node does not run the disk witness")]
+    NotHolder,
     /// The work broke off.
     #[error("the cluster database service has stopped")]
     Ended,
@@ -76,6 +80,7 @@ struct Inner {
 struct Pausable {
     links: Links,
     until: Mutex<Instant>,
+    disk_witness: Mutex<Option<Arc<Part>>>,
 }
 
 impl Pausable {
@@ -92,9 +97,13 @@ impl Transport for Pausable {
         message: Vec<u8>,
         limit: Duration,
     ) -> Sending<'a> {
-        match self.is_paused() {
-            true => Box::pin(async { Err(SendError::NotSent(MessageRefused::Aside.to_string())) }),
-            false => Transport::send(&self.links, to, member, message, limit),
+        if self.is_paused() {
+            return Box::pin(async { Err(SendError::NotSent(MessageRefused::Aside.to_string())) });
+        }
+        let witness = self.disk_witness.lock().clone();
+        match witness.filter(|witness| witness.voter() == to) {
+            Some(witness) => Box::pin(witness.send(message, limit)),
+            None => Transport::send(&self.links, to, member, message, limit),
         }
     }
 }
@@ -120,6 +129,7 @@ impl Member {
         let transport = Arc::new(Pausable {
             links: links.clone(),
             until: crate::now().into(),
+            disk_witness: Mutex::default(),
         });
         let voter = Voter::start(
             store,
@@ -167,6 +177,21 @@ impl Member {
     #[must_use]
     pub fn links(&self) -> &Links {
         &self.inner.links
+    }
+
+    pub(crate) fn disk_witness(&self) -> Option<Arc<Part>> {
+        self.inner.transport.disk_witness.lock().clone()
+    }
+
+    pub(crate) fn set_disk_witness(&self, part: Option<Arc<Part>>) {
+        *self.inner.transport.disk_witness.lock() = part;
+    }
+
+    /// Whether another member votes or leads, or may do so. Stopping it could lose the quorum.
+    #[must_use]
+    pub fn depends_on(&self, other: VoterId) -> bool {
+        let (members, leader) = (self.voter().members(), self.voter().state().leader);
+        members.changing || members.is_voter(other) || leader == Some(other)
     }
 
     /// Has a command carried out.
@@ -231,7 +256,26 @@ impl Member {
         if cluster.is_some_and(|cluster| cluster != self.inner.voter.cluster()) {
             self.tell_apart(host);
         }
-        if !self.inner.ears.lock().hear(crate::now(), host) {
+        let witness = self.disk_witness();
+        let is_witness = |id| witness.as_ref().filter(|it| Some(it.voter()) == id);
+        if let Some((witness, from)) = is_witness(consensus::recipient(&message)).zip(voter) {
+            if !witness.runs_here() {
+                return Err(MessageRefused::NotHolder);
+            }
+            let work = || Arc::clone(witness).answer(from, message);
+            let answer = self.inner.once.answer(&name, number, work).await;
+            return Ok(answer.unwrap_or_default());
+        }
+        if let Some(witness) = is_witness(voter) {
+            let node = own.look(|state| {
+                state
+                    .nodes
+                    .iter()
+                    .find(|it| it.1.host == name)
+                    .map(|it| *it.0)
+            });
+            witness.note_holder(node.ok_or(MessageRefused::Stranger)?);
+        } else if !self.inner.ears.lock().hear(crate::now(), host) {
             return Err(MessageRefused::GivenUp);
         }
         let voter = self.inner.voter.clone();

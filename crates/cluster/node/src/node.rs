@@ -350,6 +350,7 @@ impl Node {
         tasks.spawn(runner::run(Arc::clone(&inner), host.clone()));
         tasks.spawn(crate::devices::run(Arc::clone(&inner), host.clone()));
         tasks.spawn(leader::run(Arc::clone(&inner)));
+        tasks.spawn(crate::disk_witness::run(Arc::clone(&inner)));
         drop(tasks);
         Ok(Self { inner, host })
     }
@@ -425,6 +426,7 @@ impl Node {
     pub async fn stop(self) {
         let mut tasks = std::mem::take(&mut *self.inner.tasks.lock());
         tasks.shutdown().await;
+        crate::disk_witness::stop(&self.inner).await;
         self.inner.heart.lock().take();
         self.inner.member.clone().stop().await;
     }

@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 use std::net::SocketAddr;
 
 use cluster::guest::Guest;
+use consensus::VoterId;
 use scsi::epoch::Signed;
 use trust::Fingerprint;
 
@@ -117,6 +118,10 @@ routes! {
     INSPECT: Node "inspect" (Inspect) -> Inspected;
     /// When the receiver last heard this host.
     HEARD: Node "heard" (Fingerprint) -> HeardOf;
+    /// When the disk witness with the first voter ID can last have answered the second. `None` unless the receiver runs it.
+    WITNESS_HEARD: Node "witness-heard" ((VoterId, VoterId)) -> Option<HeardOf>;
+    /// How the disk witness with this voter ID stands on the receiver.
+    WITNESS_STATUS: Node "witness-status" (VoterId) -> Option<crate::disk_witness::Status>;
     /// Controls a VM of the receiver.
     GUEST: Node "guest" (AskGuest) -> Result<Guest, GuestError>;
     /// Makes the receiver a managed service of a site.

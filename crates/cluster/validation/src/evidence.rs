@@ -243,6 +243,13 @@ fn against(evidence: &Evidence, one: &Candidate, all: &[Candidate]) -> Option<St
     {
         return Some(format!("already cluster disk {name}"));
     }
+    if evidence
+        .cluster
+        .iter()
+        .any(|it| it.is_witness_disk(&unit.identity))
+    {
+        return Some("the cluster's disk witness".to_owned());
+    }
     let missing = evidence.hosts.iter().map(HostFacts::name);
     let missing: Vec<&str> = missing.filter(|name| !one.hosts.contains(*name)).collect();
     if !missing.is_empty() {

@@ -222,7 +222,7 @@ pub enum Step {
     Clear,
     /// Asks whether this host may read.
     MayRead,
-    /// Asks whether this host may write, by a write of no blocks.
+    /// Asks whether this host may write, by a write that changes nothing.
     MayWrite,
     /// Writes a mark into two blocks that hold nothing.
     Mark {

@@ -89,6 +89,8 @@ mod service;
 mod shard;
 mod volume;
 
+pub use loadgen::contents;
+
 pub use self::config::{Attach, Chap, Isid, Login, Portal, Wish};
 pub use self::control::{Discovery, Found, LunFound, registrants};
 pub use self::core::{Answer, Class, Command};

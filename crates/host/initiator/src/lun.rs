@@ -398,10 +398,15 @@ impl Lun {
     #[boxed::future]
     pub async fn give_up(&self) {
         let mut events = self.events();
-        self.fence(Fence::GivenUp);
+        self.abandon();
         while self.fenced().is_none() && !self.0.shared.closed.load(Ordering::Acquire) {
             let _ = events.recv().await;
         }
+    }
+
+    /// [`Self::give_up`] without the wait.
+    pub fn abandon(&self) {
+        self.fence(Fence::GivenUp);
     }
 
     /// Resets the unit: nothing that any host had sent to it before can happen after this.

@@ -268,6 +268,42 @@ pub struct NewDisk {
     pub format: Option<String>,
 }
 
+/// A LUN to use as the witness.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewDiskWitness {
+    /// Target name.
+    pub target: String,
+    /// LUN number. The LUN must be blank, and have at least 2 GB.
+    #[serde(default)]
+    pub lun: u16,
+    /// Portals of the target.
+    pub portals: Vec<SocketAddr>,
+    /// CHAP user name of the nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chap_user: Option<String>,
+    /// CHAP secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chap_secret: Option<Secret>,
+}
+
+/// A witness on a LUN.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct DiskWitnessView {
+    /// Target name.
+    pub target: String,
+    /// LUN number.
+    pub lun: u16,
+    /// Portals of the target.
+    pub portals: Vec<SocketAddr>,
+    /// The node that runs the witness, or ran it last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holder: Option<String>,
+    /// Why the reporting node could not run the witness now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
 /// The definition of a role, with nodes given by name.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
@@ -375,6 +411,9 @@ pub struct ClusterView {
     pub stopped: bool,
     /// Voting members.
     pub voters: Vec<VoterView>,
+    /// The witness, if it is a LUN.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_witness: Option<DiskWitnessView>,
     /// Nodes.
     pub nodes: Vec<NodeView>,
     /// Networks.
@@ -399,7 +438,7 @@ pub struct ClusterView {
 /// A voter.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct VoterView {
-    /// Host name.
+    /// Host name, or `disk` for a disk witness.
     pub name: String,
     /// Whether the voter is the witness.
     pub witness: bool,

@@ -119,7 +119,7 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
         "host-unreachable" => (29, 3),
         "host-unmanaged" | "quorum-lost" | "no-leader" => (13, 3),
         "event-log" | "failover-capacity" | "node-inactive" => (9, 3),
-        "network-down" | "path-lost" | "storage-unreachable" => (7, 3),
+        "network-down" | "path-lost" | "witness-disk" | "storage-unreachable" => (7, 3),
         "attachment-down" | "rbd-image" | "file-system-error" | "clock-skew" | "role-blocked" => {
             (5, 3)
         }

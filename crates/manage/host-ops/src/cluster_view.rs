@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::cluster::{
-    ClusterDiskView, ClusterEvent, ClusterView, NetworkView, NodeRoom, NodeView, Reached,
-    ResourceView, RoleText, RoleView, VoterView,
+    ClusterDiskView, ClusterEvent, ClusterView, DiskWitnessView, NetworkView, NodeRoom, NodeView,
+    Reached, ResourceView, RoleText, RoleView, VoterView,
 };
 use cluster::events::{Event, Severity};
 use cluster::model::{Kind, Life, Node as Known, NodeId, NodeWish, Order, Role, Wish};
@@ -54,17 +54,9 @@ fn of_member(
     };
     let seen = member.voter().watch().borrow().clone();
     let members = member.voter().members();
+    let disk_witness = node.and_then(disk_witness);
     member.voter().look(|state| {
         let leader = seen.leader.and_then(|leader| state.voter_name(leader));
-        let voter = |(id, voter): &(node::consensus::VoterId, node::consensus::Member)| VoterView {
-            name: voter.name.clone(),
-            witness: voter.witness,
-            silent: seen.silent.get(id).cloned().or_else(|| {
-                // Only the leader sends requests to the witness.
-                let lost = voter.witness && state.witness_lost && !seen.leads();
-                lost.then(|| "no response to the leader".to_owned())
-            }),
-        };
         let (free, obstacles) = (state.free_memory(), state.obstacle_finder());
         let is_stopped = |name: &str, role: &Standing| {
             role.at.is_none()
@@ -93,7 +85,8 @@ fn of_member(
             quorum: seen.quorum,
             maintenance: state.maintenance,
             stopped: state.stopped,
-            voters: members.voters.iter().map(voter).collect(),
+            voters: voters(state, &seen, &members),
+            disk_witness,
             nodes: state
                 .nodes
                 .iter()
@@ -117,6 +110,42 @@ fn of_member(
                 .collect(),
             events: events.skip(shown).map(event).collect(),
         }
+    })
+}
+
+fn voters(
+    state: &State,
+    seen: &node::consensus::State,
+    members: &node::consensus::Members,
+) -> Vec<VoterView> {
+    // Only the leader sends requests to the witness.
+    let is_lost = state.witness_lost && !seen.leads();
+    Vec::from_iter(members.voters.iter().map(|(id, voter)| VoterView {
+        name: voter.name.clone(),
+        witness: voter.witness,
+        silent:
+            seen.silent.get(id).cloned().or_else(|| {
+                (voter.witness && is_lost).then(|| "no response to the leader".to_owned())
+            }),
+    }))
+}
+
+fn disk_witness(node: &Node) -> Option<DiskWitnessView> {
+    let voter = node.member().voter();
+    let witness = voter.look(|state| state.disk_witness.clone())?;
+    let (holder, error) = match node.disk_witness_status(witness.voter) {
+        Some(status) => (status.holder, status.error),
+        None => (
+            None,
+            Some("this node has not yet logged in to the LUN".to_owned()),
+        ),
+    };
+    Some(DiskWitnessView {
+        target: witness.disk.target,
+        lun: witness.disk.lun,
+        portals: witness.disk.portals,
+        holder: holder.map(|holder| voter.look(|state| state.node_name(holder))),
+        error,
     })
 }
 

@@ -96,6 +96,12 @@ fn cluster_routes(routes: Routes) -> Routes {
         .on(route::HEARD, |call, host| async move {
             Ok(of_node(&call.app, &call.caller, &call.cluster)?.heard_of(&host))
         })
+        .on(route::WITNESS_HEARD, |call, (witness, node)| async move {
+            Ok(call.node()?.disk_witness_heard(witness, node).await)
+        })
+        .on(route::WITNESS_STATUS, |call, witness| async move {
+            Ok(call.node()?.disk_witness_status(witness))
+        })
         .on(route::GUEST, |call, request| async move {
             Ok(call.node()?.answer_for_guest(request).await)
         })

@@ -107,9 +107,10 @@ mod voter;
 pub use consensus_types::{
     ClusterId, Identity, Member, Members, Sensitivity, StateMachine, Timing, VoterId, limits,
 };
+pub use redb::{BackendError, StorageBackend};
 
 pub use self::error::{ChangeError, Failure, ProposeError, ReadError, StartError};
-pub use self::message::{MessageError, VERSION, is_sound, sender};
+pub use self::message::{MessageError, VERSION, is_sound, recipient, sender};
 pub use self::network::{SendError, Sending, Transport};
 pub use self::state::State;
 pub use self::store::{FORMAT, Memory, Store, StoreError};

@@ -169,6 +169,13 @@ pub fn sender(message: &[u8]) -> Result<(ClusterId, VoterId), MessageError> {
     Ok((header.cluster, header.from))
 }
 
+/// The voter that a message is for, on a host that runs more than one.
+#[must_use]
+pub fn recipient(message: &[u8]) -> Option<VoterId> {
+    let (header, _) = postcard::take_from_bytes::<Header>(content(message).ok()?).ok()?;
+    Some(header.to)
+}
+
 /// Whether bytes are a message that a voter would look into, or an answer: for tests with senseless ones.
 #[must_use]
 pub fn is_sound(message: &[u8]) -> bool {

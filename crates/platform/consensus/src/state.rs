@@ -260,7 +260,11 @@ impl<M: StateMachine> Inner<M> {
             Some((*id, last.saturating_sub(matched)))
         });
         let membership = metrics.membership_config.membership();
-        let silent = self.post.troubles(|id| membership.get_node(&id).is_some());
+        // A follower sends only to its leader, so its old errors with other members would never clear.
+        let followed = leader.filter(|_| quorum && !leads);
+        let is_asked =
+            |id| membership.get_node(&id).is_some() && followed.is_none_or(|it| it == id);
+        let silent = self.post.troubles(is_asked);
         let failure = self.post.failure().cloned();
         State {
             id: metrics.id,

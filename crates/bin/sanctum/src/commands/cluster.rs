@@ -19,9 +19,10 @@ mod status;
 mod troubles;
 mod validate;
 pub(crate) mod vm;
+mod witness;
 
-use api::cluster::{Admit, ForceQuorum, Forget, Removal, Sensitivity};
-use api::{Secret, problem};
+use api::cluster::{ForceQuorum, Forget, Removal, Sensitivity};
+use api::problem;
 use clap::{Subcommand, ValueEnum};
 use ipnet::IpNet;
 
@@ -31,7 +32,6 @@ pub(crate) use self::file::random_uuid;
 use super::target::word;
 use crate::cli::Context;
 use crate::commands::backup_file::{BackupFile, Scope};
-use crate::commands::host::{self, Purpose};
 use crate::commands::nothing_done;
 use crate::commands::{count, listed};
 use crate::failure::Failure;
@@ -75,9 +75,9 @@ pub(crate) enum Command {
     /// Manage the nodes: the hosts that run roles
     #[command(subcommand)]
     Node(node::Command),
-    /// Manage the witness: a host that votes for quorum but runs no roles
+    /// Manage the witness: a host or a LUN that votes for quorum
     #[command(subcommand)]
-    Witness(Witness),
+    Witness(witness::Command),
     /// Manage cluster disks: LUNs that one node at a time can write to
     #[command(subcommand)]
     Disk(disk::Command),
@@ -186,20 +186,6 @@ pub(crate) enum Command {
     },
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum Witness {
-    /// Set or replace the witness
-    #[command(after_help = "Examples:\n  sanctum cluster witness set -")]
-    Set {
-        /// Token from `sanctum host token --for witness` on the new witness, or the name of a host of the site; `-` reads a token from standard input
-        #[arg(value_parser = host::token)]
-        token: Secret,
-    },
-    /// Remove the witness
-    #[command(after_help = "Examples:\n  sanctum cluster witness remove")]
-    Remove,
-}
-
 /// An address, or nothing, for emptying the list.
 type Given = Option<IpNet>;
 
@@ -287,26 +273,6 @@ impl Command {
                 consent,
             } => forget(context, witness_of, consent).await,
         }
-    }
-}
-
-impl Witness {
-    async fn run(self, context: &Context) -> Result<(), Failure> {
-        let client = &context.client;
-        let (report, sentence) = match self {
-            Self::Set { token } => {
-                let token = host::token_or_host(context, &token, Purpose::Witness).await?;
-                let admit = Admit { token };
-                let asked = client.set_witness(&admit);
-                let report = progress::waiting("setting the witness", asked).await?;
-                (report, "witness set")
-            }
-            Self::Remove => {
-                let report = client.remove_witness().await?;
-                (report, "witness removed")
-            }
-        };
-        process::tell(context.output, &report, sentence)
     }
 }
 

@@ -26,6 +26,8 @@ impl State {
             Command::Upgrade => self.upgrade(at)?,
             Command::SetHelper { helper } => self.set_helper(at, helper)?,
             Command::RemoveHelper { name } => self.remove_helper(at, name)?,
+            Command::SetDiskWitness { witness } => self.set_disk_witness(at, witness)?,
+            Command::RemoveDiskWitness { voter } => self.remove_disk_witness(at, *voter)?,
             Command::SetNetwork { network } => self.set_network(at, network)?,
             Command::SetRecord {
                 name,
@@ -218,9 +220,10 @@ impl State {
                 max: limits::HELPERS_MAX,
             });
         }
-        let witness = self.witness().map(|(name, _)| name.clone());
+        let witness = self.any_witness().map(|(name, _)| name.to_owned());
         if helper.voter.is_some()
-            && let Some(other) = witness.filter(|name| *name != helper.name)
+            && let Some(other) =
+                witness.filter(|name| *name != helper.name || self.disk_witness.is_some())
         {
             return Err(Refusal::Exists {
                 what: "witness".to_owned(),
@@ -328,6 +331,16 @@ impl State {
                 by: format!("disk {disk}"),
             });
         }
+        if self
+            .disk_witness
+            .iter()
+            .any(|witness| of_disk(&witness.disk))
+        {
+            return Err(Refusal::Needed {
+                name: name.to_owned(),
+                by: "the disk witness".to_owned(),
+            });
+        }
         let dns = self.settings.dns.as_ref();
         if dns.is_some_and(|dns| dns.key.as_deref() == Some(name)) {
             return Err(Refusal::Needed {
@@ -377,6 +390,9 @@ impl State {
                 name,
                 format!("this LUN is already cluster disk {other}"),
             ));
+        }
+        if self.is_witness_disk(&disk.identity) {
+            return Err(check::senseless(name, "this LUN is the disk witness"));
         }
         if let Some(gate) = disk
             .sans()

@@ -72,6 +72,7 @@ impl State {
         // The lost side may have committed these operations, so their disks become orphans instead of being deleted.
         self.intents.clear();
         self.keep_disk_copies();
+        self.forget_disk_witness();
         // On the lost side machines may have run without noting that their memory from before is worth nothing.
         self.changes = self.changes.saturating_add(limits::EPOCHS_LOST_MAX.into());
         let changes = self.changes;

@@ -114,6 +114,7 @@ impl State {
                 || self.pools.values().any(|pool| pool.sans.contains(name))
         });
         self.bar(&certificates);
+        self.forget_disk_witness();
         Some(self)
     }
 }

@@ -1,4 +1,4 @@
-//! Tests whether a third-party array can fence a disk. Uses reservations, and writes no data.
+//! Tests whether a third-party array can fence a disk. Uses reservations, and changes no data.
 
 use std::sync::Arc;
 

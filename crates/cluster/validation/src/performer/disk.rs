@@ -144,7 +144,7 @@ impl Disk {
             Step::Look => self.table(lun).await.map(Outcome::Table),
             Step::Time => time(lun).await,
             Step::MayRead => may(lun, client::read(0, 1), lun.facts().block).await,
-            Step::MayWrite => may(lun, client::write(0, 0, false), 0).await,
+            Step::MayWrite => self.may_write(lun).await,
             Step::Register => self.register(lun, own).await,
             Step::Unregister => {
                 self.registered = false;
@@ -178,6 +178,27 @@ impl Disk {
             }
             Step::Wipe => came(self.wipe(lun).await),
         }
+    }
+
+    /// Linux's target checks the reservation only for a command that carries data. So a fenced host whose write of no blocks
+    /// passes also rewrites the last block with its own content. The reservation should keep all writers out meanwhile.
+    async fn may_write(&self, lun: &Lun) -> Result<Outcome, Stop> {
+        let outcome = may(lun, client::write(0, 0, false), 0).await?;
+        if outcome != Outcome::Done {
+            return Ok(outcome);
+        }
+        let table = self.table(lun).await?;
+        if table.holder.is_none() || table.registered.contains(&self.host) {
+            return Ok(outcome);
+        }
+        let last = lun.facts().blocks.saturating_sub(1);
+        let rewrite = Command {
+            data: Some(lun.read(last, 1).await?.share()),
+            class: Class::Once,
+            conflict_is_answer: true,
+            ..Command::report(client::write(last, 1, false), 0)
+        };
+        came(lun.command(rewrite).await.map(drop))
     }
 
     async fn register(&mut self, lun: &Lun, own: Key) -> Result<Outcome, Stop> {

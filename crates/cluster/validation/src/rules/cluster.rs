@@ -15,8 +15,9 @@ use super::{count, judged_table, list, millis};
 use crate::evidence::{Evidence, networks as found, seen_targets};
 use crate::facts::HostFacts;
 
-pub(crate) fn independence(evidence: &Evidence) -> Judged {
-    let mut helpers: Vec<(String, &str, BTreeSet<IpAddr>)> = Vec::new();
+/// The description, key fingerprint and addresses of each SAN or witness that the cluster cannot do without.
+fn dependencies(evidence: &Evidence) -> Vec<(String, &str, BTreeSet<IpAddr>)> {
+    let mut helpers = Vec::new();
     let disks = || {
         evidence
             .cluster
@@ -48,9 +49,31 @@ pub(crate) fn independence(evidence: &Evidence) -> Judged {
             "the SAN"
         };
         let addresses = helper.addresses.iter().map(std::net::SocketAddr::ip);
-        helpers.push((format!("{kind} {name}"), &helper.host, addresses.collect()));
+        helpers.push((
+            format!("{kind} {name}"),
+            helper.host.as_str(),
+            addresses.collect(),
+        ));
     }
-    if helpers.is_empty() && disks().all(|disk| disk.gateways.is_empty()) {
+    for witness in evidence
+        .cluster
+        .iter()
+        .filter_map(|it| it.disk_witness.as_ref())
+    {
+        let portals = witness.disk.portals.iter().map(std::net::SocketAddr::ip);
+        helpers.push((
+            "the array of the disk witness".to_owned(),
+            "",
+            portals.collect(),
+        ));
+    }
+    helpers
+}
+
+pub(crate) fn independence(evidence: &Evidence) -> Judged {
+    let helpers = dependencies(evidence);
+    let mut disks = evidence.cluster.iter().flat_map(|it| it.disks.values());
+    if helpers.is_empty() && disks.all(|disk| disk.gateways.is_empty()) {
         return Err(Missing::new("no SAN or witness is configured"));
     }
     let mut told = BTreeSet::new();
@@ -88,7 +111,7 @@ pub(crate) fn quorum(evidence: &Evidence) -> Judged {
     let Some(cluster) = &evidence.cluster else {
         return Ok(Vec::new());
     };
-    let (nodes, witness) = (cluster.nodes.len(), cluster.witness().is_some());
+    let (nodes, witness) = (cluster.nodes.len(), cluster.any_witness().is_some());
     let text = format!(
         "{}{}",
         count(nodes, "node"),
@@ -98,11 +121,11 @@ pub(crate) fn quorum(evidence: &Evidence) -> Judged {
             ", no witness"
         }
     );
-    let mend = "run `sanctum cluster witness set TOKEN` with a token from a host that is not a node, such as the SAN";
+    let mend = "run `sanctum cluster witness set TOKEN` with a token from a host that is not a node, such as the SAN, or use a LUN with `--disk`";
     Ok(vec![match (nodes, witness) {
         _ if witness && cluster.witness_lost => Seen::failure("the witness is unreachable")
             .why("One more failure may cost the cluster its quorum.")
-            .mend("check the witness host and its network, or replace the witness with `sanctum cluster witness set`"),
+            .mend("check the witness and its network, or replace the witness with `sanctum cluster witness set`"),
         (0 | 1, _) => Seen::warning(text)
             .why("Roles cannot fail over without a second node.")
             .mend("add a node with `sanctum cluster node add TOKEN`"),

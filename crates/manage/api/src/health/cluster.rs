@@ -184,10 +184,15 @@ fn witness(view: &ClusterView) -> Option<HealthCheck> {
         witness.name,
         witness.silent.as_ref()?
     );
-    let check = HealthCheck::new(Warning, "witness-lost", &witness.name, message)
-        .cause("the witness host, its service or its network is down")
-        .remedy("check the witness host and its network; one more failure can stop the cluster");
-    Some(check)
+    let check = HealthCheck::new(Warning, "witness-lost", &witness.name, message);
+    Some(match view.disk_witness {
+        Some(_) => check
+            .cause("the array or its network is down, or the LUN was changed; see `sanctum cluster events`")
+            .remedy("check the array, or set the witness again with `sanctum cluster witness set --disk`; one more failure can stop the cluster"),
+        None => check
+            .cause("the witness host, its service or its network is down")
+            .remedy("check the witness host and its network; one more failure can stop the cluster"),
+    })
 }
 
 fn network(view: &ClusterView, network: &NetworkView) -> Option<HealthCheck> {

@@ -385,6 +385,8 @@ operations! {
     evict_node(node: &str) query(Removal) -> ProcessReport = action(Delete, "/cluster/nodes/{node}");
     /// Set the witness
     set_witness() body(Admit) -> ProcessReport = action(Post, "/cluster/witness");
+    /// Set a LUN as the witness
+    set_disk_witness() body(crate::cluster::NewDiskWitness) -> ProcessReport = action(Post, "/cluster/witness/disk");
     /// Remove the witness
     remove_witness() -> ProcessReport = action(Delete, "/cluster/witness");
     /// Change a cluster network

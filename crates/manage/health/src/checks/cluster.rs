@@ -42,6 +42,7 @@ impl Cluster<'_> {
             .iter_mut()
             .for_each(|check| check.scope = CheckScope::Cluster);
         checks.extend(cluster_checks(&self.view));
+        checks.extend(self.witness_disk());
         self.name_lost_roles(&mut checks);
         // Without quorum, the checks of the replicated storage are unknown.
         if self.state.storage.is_some()
@@ -61,9 +62,9 @@ impl Cluster<'_> {
         if !self.view.quorum {
             return;
         }
-        self.view.voters = Vec::from_iter(self.state.witness().map(|(name, _)| {
+        self.view.voters = Vec::from_iter(self.state.any_witness().map(|(name, _)| {
             VoterView {
-                name: name.clone(),
+                name: name.to_owned(),
                 witness: true,
                 silent: self
                     .state
@@ -71,6 +72,17 @@ impl Cluster<'_> {
                     .then(|| "no response to the leader".to_owned()),
             }
         }));
+    }
+
+    /// Only this node knows whether it could take the disk witness over.
+    fn witness_disk(&self) -> Option<HealthCheck> {
+        let error = self.view.disk_witness.as_ref()?.error.as_ref()?;
+        let node = &self.view.told_by;
+        let message = format!("node {node} cannot run the disk witness");
+        let check = HealthCheck::new(Warning, "witness-disk", node, message).cause(error);
+        Some(check.remedy(format!(
+            "check the array, its access rules and the storage network of {node}; one more failure can stop the cluster"
+        )))
     }
 
     /// Adds the VMs and other roles that were interrupted to the check of a node that is down.
@@ -118,6 +130,7 @@ impl Cluster<'_> {
                 "role-failed",
                 "node-down",
                 "witness-lost",
+                "witness-disk",
                 "host-unreachable",
                 "network-down",
                 "link-down",

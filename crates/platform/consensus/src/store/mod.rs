@@ -172,6 +172,28 @@ impl Store {
         Self::load(database, true)
     }
 
+    /// Creates a store on empty storage that is not a file. Blocks.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub fn create_on(storage: impl StorageBackend, identity: Identity) -> Result<(), StoreError> {
+        let database = builder().create_with_backend(storage);
+        Writing::begin(&database.map_err(opening_error)?)?.format(identity)
+    }
+
+    /// Opens a store of [`create_on`](Self::create_on). Blocks.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_on(storage: impl StorageBackend) -> Result<Self, StoreError> {
+        // redb would create a database.
+        if matches!(storage.len(), Ok(0)) {
+            return Err(StoreError::Damaged { what: "length" });
+        }
+        let database = builder().create_with_backend(storage);
+        Self::load(database.map_err(opening_error)?, true)
+    }
+
     /// Opens what lies on a simulated disk, or makes it where that is empty.
     ///
     /// # Errors

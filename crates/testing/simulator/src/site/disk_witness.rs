@@ -31,6 +31,10 @@ pub(super) async fn run(site: Arc<Site>, host: usize, service: Service) {
 }
 
 impl Host<Database> for Node {
+    fn tag(&self) -> u16 {
+        cluster::key::tag(self.service.voter.cluster())
+    }
+
     fn attach(&self) -> Pending<'_, Arc<dyn Lun>> {
         Box::pin(Attachment::open(Arc::clone(&self.site), self.host))
     }
@@ -84,7 +88,8 @@ impl Site {
         let (holder, service) =
             reached.ok_or_else(|| SendError::NotSent("no holder".to_owned()))?;
         // A request that has arrived is served whether or not its sender still waits.
-        let served = async move { service.witness.answer(node_of(from), &message).await };
+        let voter = self.machines[from].voter;
+        let served = async move { service.witness.answer(voter, &message).await };
         let answer = tokio::spawn(served).await;
         self.pass(holder, from).await;
         answer.map_err(|error| SendError::Lost(error.to_string()))?
@@ -96,7 +101,8 @@ impl Site {
         lost: usize,
     ) -> Option<(u64, Option<Instant>)> {
         let (holder, service) = self.reach_holder(from).await?;
-        let (term, contact) = service.witness.last_contact(node_of(lost)).await?;
+        let lost = self.machines[lost].voter;
+        let (term, contact) = service.witness.last_contact(lost).await?;
         self.pass(holder, from).await;
         Some((term, Some(contact.into_std())))
     }

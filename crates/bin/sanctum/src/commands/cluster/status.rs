@@ -148,15 +148,25 @@ fn head(view: &ClusterView) -> Vec<(&'static str, String)> {
     };
     let voters: Vec<String> = view.voters.iter().map(voter).collect();
     let quorum = if view.quorum { "yes" } else { "NO" };
-    vec![
+    let mut facts = vec![
         (
             "cluster",
             format!("{} (reported by {})", view.name, view.told_by),
         ),
         ("addresses", listed(&view.addresses, "none")),
         ("quorum", format!("{quorum}: {}", voters.join(", "))),
-        settings::heartbeat_timeout(view.sensitivity),
-    ]
+    ];
+    facts.extend(view.disk_witness.iter().map(|witness| {
+        let state = match (&witness.error, &witness.holder) {
+            (Some(_), _) => format!("unusable from {}", view.told_by),
+            (None, Some(holder)) => format!("held by {holder}"),
+            (None, None) => "not held".to_owned(),
+        };
+        let (lun, target) = (witness.lun, &witness.target);
+        ("witness disk", format!("LUN {lun} of {target}, {state}"))
+    }));
+    facts.push(settings::heartbeat_timeout(view.sensitivity));
+    facts
 }
 
 /// A table after an empty line: the worst first, and no more than fits.
@@ -238,6 +248,7 @@ pub(super) mod tests {
             name: "web".to_owned(),
             id: "0123abcd".to_owned(),
             dns: None,
+            disk_witness: None,
             addresses: vec!["10.0.0.100/24".to_owned()],
             sensitivity: Sensitivity::Normal,
             disk_timeout: None,

@@ -1,23 +1,25 @@
 //! Operations that span several hosts. Each runs a workflow of `cluster_ops` and answers with its report.
 
+mod array;
 #[cfg(test)]
 mod tests;
 
-use api::cluster::{Admit, ForceQuorum, NewCluster, NewDisk, ProcessReport, Removal};
+use api::cluster::{
+    Admit, ForceQuorum, NewCluster, NewDisk, NewDiskWitness, ProcessReport, Removal,
+};
 use api::creation::CreationShown;
 use api::task::{ObjectType, TaskKind};
-use api::{Code, Problem, Result, Secret, problem};
-use attach::Proven;
-use attach::wanted::Secrets;
+use api::{Result, Secret, problem};
 use changes::By;
+use cluster::model::DiskWitness;
+use cluster_ops::disk_witness::{self, Array};
+use cluster_ops::disks::LunAddress;
 use cluster_ops::outcome::Goal;
-use cluster_ops::{Progress, StepError, disks, lifecycle, nodes, witness};
+use cluster_ops::{Progress, disks, lifecycle, nodes, witness};
 use host_ops::creation::step_view;
-use node::node::{Node, initiator_prefix};
-use services::attachments::find_trouble;
 use tasks::NewTask;
-use validation::Fencing;
 
+use self::array::ForeignLun;
 use crate::{App, Routes, cluster_problem, op};
 
 pub(super) fn routes() -> Routes {
@@ -28,6 +30,7 @@ pub(super) fn routes() -> Routes {
         .on(op::add_node(), add_node)
         .on(op::evict_node(), remove_node)
         .on(op::set_witness(), set_witness)
+        .on(op::set_disk_witness(), set_disk_witness)
         .on(op::remove_witness(), remove_witness)
         .on(op::add_cluster_disk(), add_disk)
         .on(op::remove_cluster_disk(), remove_disk)
@@ -187,6 +190,34 @@ async fn set_witness(app: App, by: By, Admit { token }: Admit) -> Result<Process
     .await
 }
 
+async fn set_disk_witness(app: App, by: By, new: NewDiskWitness) -> Result<ProcessReport> {
+    let secret = new.chap_secret.as_ref().map(Secret::expose);
+    if new.portals.is_empty() || new.chap_user.is_some() != secret.is_some() {
+        return Err(
+            problem!(InvalidRequest, "the witness disk is not fully specified").next(
+                "give at least one portal, and both or neither of the CHAP user name and secret",
+            ),
+        );
+    }
+    let lun = LunAddress {
+        target: user_text::trim(&new.target),
+        lun: new.lun,
+        portals: &new.portals,
+        chap: new.chap_user.as_deref().zip(secret),
+    };
+    let (app, task) = (&app, change(&app, &by, "set the witness"));
+    run(app, &by, task, |mut progress| async move {
+        let node = &app.cluster().needed()?;
+        disk_witness::set(node, lun, &ForeignLun { app, node, lun }, &mut progress).await?;
+        Ok((
+            progress,
+            DiskWitness::NAME.to_owned(),
+            format!("set {lun} as the witness"),
+        ))
+    })
+    .await
+}
+
 async fn remove_witness(app: App, by: By) -> Result<ProcessReport> {
     let host = app.cluster();
     let task = change(&app, &by, "remove the witness");
@@ -211,15 +242,25 @@ async fn add_disk(app: App, by: By, new: NewDisk) -> Result<ProcessReport> {
             disks::add(host, disk, token.expose(), &mut progress).await?;
         } else {
             let node = host.needed()?;
-            let secret = new.chap_secret.as_ref().map(Secret::expose);
-            let chap = new.chap_user.as_deref().zip(secret);
+            let chap = new
+                .chap_user
+                .as_deref()
+                .zip(new.chap_secret.as_ref().map(Secret::expose));
+            let lun = LunAddress {
+                target: &new.target,
+                lun: new.lun,
+                portals: &new.portals,
+                chap,
+            };
+            let array = ForeignLun {
+                app,
+                node: &node,
+                lun,
+            };
             let mut untested = None;
             let identity = async {
-                let failed = |problem: Problem| StepError::new(problem.what, problem.next_step);
-                let identity = identify(app, &node, new).await.map_err(failed)?;
-                untested = check_fencing(app, &node, new, &identity)
-                    .await
-                    .map_err(failed)?;
+                let identity = array.identify().await?;
+                untested = array.check_fencing(&identity).await?;
                 Ok(identity)
             };
             let added =
@@ -235,73 +276,6 @@ async fn add_disk(app: App, by: By, new: NewDisk) -> Result<ProcessReport> {
         Ok((progress, new.name.clone(), done))
     })
     .await
-}
-
-/// Refuses a LUN that its array cannot fence. Returns the reason if that could not be tested.
-async fn check_fencing(
-    app: &App,
-    node: &Node,
-    new: &NewDisk,
-    identity: &str,
-) -> Result<Option<String>> {
-    if node
-        .member()
-        .voter()
-        .look(|state| state.disks.values().any(|disk| disk.identity == identity))
-    {
-        // A role may be using the disk.
-        return Ok(None);
-    }
-    let account = new.chap_user.clone().zip(new.chap_secret.as_ref());
-    let disk = validation::DiskAt {
-        target: new.target.clone(),
-        lun: new.lun,
-        portals: new.portals.clone(),
-        identity: identity.to_owned(),
-        account: account.map(|(user, secret)| validation::Account {
-            user,
-            secret: validation::Secret::new(secret.expose()),
-            mutual: None,
-        }),
-    };
-    match host_ops::validator::check_fencing(&app.validator, node, disk).await? {
-        Fencing::Works | Fencing::Reserved => Ok(None),
-        Fencing::Untested(why) => Ok(Some(why)),
-        Fencing::Fails(why) => Err(problem!(Refused, "the array cannot fence the disk: {why}")
-            .next(
-                "use an array with SCSI-3 persistent reservations, or a Sanctum SAN with `--san`",
-            )),
-    }
-}
-
-/// Logs in to a third-party array and reads the identity of the LUN.
-async fn identify(app: &App, node: &Node, new: &NewDisk) -> Result<String> {
-    let name = node.initiator();
-    let proven = Proven {
-        user: new.chap_user.clone(),
-        mutual_user: None,
-        secrets: Secrets {
-            secret: new
-                .chap_secret
-                .as_ref()
-                .map(|secret| secret.expose().to_owned()),
-            mutual: None,
-        },
-    };
-    let finder = &app.initiator().finder;
-    let luns = finder.luns(&name, &new.target, &new.portals, &proven).await;
-    let luns = luns.map_err(|error| find_trouble(&error))?;
-    let found = luns.into_iter().find(|found| found.number == Some(new.lun));
-    found.map(|found| found.identity).ok_or_else(|| {
-        let what = format!(
-            "target {} does not present LUN {} to this node",
-            new.target, new.lun
-        );
-        Problem::new(Code::NotFound, what).next(format!(
-            "on the SAN, allow access for initiator names that start with {}",
-            initiator_prefix(node.cluster())
-        ))
-    })
 }
 
 async fn remove_disk(app: App, name: String, by: By) -> Result<ProcessReport> {
