@@ -91,6 +91,8 @@ class Machine:
         self._first: subprocess.Popen[bytes] | None = None
         self._group: Path | None = None
         self._started: list[Process] = []
+        #: Lines that each boot adds to /etc/passwd.
+        self.users = ""
 
     # -- power --
 
@@ -120,9 +122,15 @@ class Machine:
 
         wait.until(f"{self.label} boots", is_up, _HANG)
         said.close()
+        self.add_users()
         if os.environ.get("SANCTUM_QEMU") == "10":
             self.run(newer_qemu.install_command())
         return self.node
+
+    def add_users(self) -> None:
+        """Creates `users` in this boot."""
+        if self.users:
+            self.run(["sh", "-c", "cat >>/etc/passwd"], stdin=self.users)
 
     def power_off(self) -> None:
         """Ends everybody on it at once, and what the kernel keeps of them.

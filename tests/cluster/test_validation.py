@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.broken import AFTER, BEFORE, Broken, broken
 from cluster.clustered import add_disk, form, sanctum, status, token
-from cluster.site import Site, site
+from cluster.site import ROLE, Site, site
 from harness import wait
 from harness.runner import Context, Skip, case, expect, expect_equal
 from harness.tgt import TgtServer
@@ -104,7 +104,7 @@ def test_an_array_that_cannot_fence_is_refused(context: Context) -> None:
         node, portal, target = place.nodes[0], f"{place.address(place.san)}:3261", "iqn.2026-11.test:tgt"
         tgt = ["env", "TGT_IPC_SOCKET=/srv/tgt"]
         place.san.start([*tgt, "tgtd", "-f", "--iscsi", f"portal={portal}"])
-        place.san.run(["truncate", "--size=8M", "/srv/lun"])
+        place.san.run(["truncate", "--size=2G", "/srv/lun"])
 
         def configure(words: str) -> bool:
             return (
@@ -116,6 +116,11 @@ def test_an_array_that_cannot_fence_is_refused(context: Context) -> None:
         assert configure("--op bind --mode target -I ALL")
         said = refused(node, "cluster", "disk", "add", "tgt", "--portal", portal, "--target", target, "--lun=1")
         assert "cannot fence" in said and status(node)["disks"] == [] and "abort" in said.lower(), said
+        sanctum(node, "site", "create", "site")
+        pool = ("site", "add-pool", "main", "--address", ROLE, "--target")
+        for command in (("cluster", "witness", "set", "--disk"), pool):
+            assert "cannot fence" in refused(node, *command, target, "--portal", portal, "--lun=1")
+        assert (place.san.srv / "lun").stat().st_blocks == 0
 
         add_disk(place, "good", ours=False)
         validate = ("cluster", "validate", "--only=cluster-disks", "--json")

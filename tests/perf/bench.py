@@ -26,6 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import programs  # noqa: E402
 from perf import (  # noqa: E402
+    array,
     backups,
     blackout,
     branch_latency,
@@ -125,6 +126,11 @@ def storage(options: argparse.Namespace) -> dict[str, Measuring]:
     return _select(options, [], {"rates": replicated.rates, "resync": replicated.resync})
 
 
+def two_servers(options: argparse.Namespace) -> dict[str, Measuring]:
+    """Two servers and an array."""
+    return _select(options, [], {"witness": array.witness, "pauses": array.pauses, "rates": array.rates})
+
+
 def vms(options: argparse.Namespace) -> dict[str, Measuring]:
     """Import, clones and the web console."""
     parts: dict[str, Measuring] = {
@@ -160,6 +166,7 @@ REPORTS = {
     "previous": Plan("This build beside an earlier one", earlier_build, {}),
     "vms": Plan("VM import and clones, measured", vms, {"qemu-img": _packaged("qemu-utils")}),
     "storage": Plan("Replicated storage, measured", storage, {name: _packaged(name) for name in ("ceph-osd", "fio")}),
+    "array": Plan("Two servers and an array, measured", two_servers, {"fio": _packaged("fio")}),
     "ceph": Plan("LUNs on Ceph, measured", gateways, {name: _packaged(name) for name in ("ceph-osd", "fio", "tgt-rbd")}),
 }
 

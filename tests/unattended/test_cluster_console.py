@@ -7,15 +7,18 @@ import contextlib
 import secrets
 from collections.abc import Iterator
 
+from cluster.array import CHAP_SECRET, CHAP_USER, TARGET, Array
 from cluster.clustered import add_disk, form, peek, role, sanctum, status, token
 from cluster.machine import Machine
 from cluster.site import CLUSTER, MACHINE_PORT, NETS, PUBLIC, ROLE, Site, site
 from console.site import PASSWORD
 from console.window import Window, browsers
+from harness.model import MIB
 from harness.runner import Context, case
 from harness.wait import until
 from unattended.domain import DOMAIN, require
 from unattended.test_dns import NAME, SERVER, bind, resolves
+from vms.array_pool import ADDRESS, two_servers
 
 
 @contextlib.contextmanager
@@ -100,6 +103,45 @@ def _create(window: Window, place: Site) -> None:
     window.sees("create cluster blue on node1")
     window.misses("with errors")
     _look(window, place, "report")
+
+
+def _lead_to(window: Window, served: Array, lun: str) -> None:
+    window.type("Portals", f" {served.addresses[0]}, {served.addresses[1]}:3260")
+    window.type("CHAP user name", CHAP_USER)
+    window.type("CHAP secret", CHAP_SECRET)
+    window.type("Target IQN", f"{TARGET} ")
+    window.page.get_by_role("spinbutton").fill(str(served.luns.index(lun)))
+
+
+@case(seconds=400)
+def test_long_the_luns_of_an_array_become_witness_disk_and_pool(context: Context) -> None:
+    with two_servers(context, data=64 * MIB) as (place, served), _console(place) as window:
+        window.press("Set witness")
+        window.page.get_by_role("radio", name="Disk").check()
+        _lead_to(window, served, "witness")
+        _look(window, place, "witness")
+        window.confirm("Set witness")
+        window.confirm("Done")
+        window.sees(f"LUN 0 of {TARGET}, held by")
+
+        window.press("Add disk")
+        window.page.get_by_role("textbox", name="Name", exact=True).fill("data")
+        window.page.get_by_role("radio", name="Another vendor's array").check()
+        _lead_to(window, served, "data")
+        window.confirm("Add disk")
+        window.confirm("Done")
+
+        window.open("/site")
+        window.press("Create pool")
+        window.page.get_by_role("textbox", name="Name", exact=True).fill("main")
+        window.page.get_by_role("radio", name="A blank LUN").check()
+        _lead_to(window, served, "pool")
+        window.type("Pool address", ADDRESS)
+        _look(window, place, "pool")
+        window.confirm("Create pool")
+        window.confirm("Done")
+        window.sees("Any node")
+        assert [disk["name"] for disk in status(place.nodes[0])["disks"]] == ["data", "pool-main"]
 
 
 @case(seconds=540)

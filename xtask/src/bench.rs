@@ -35,6 +35,8 @@ enum Subject {
     Ceph(Options),
     /// Replicated storage: `rates` beside fio, and latency and memory during a `resync` of 5 GiB (root)
     Storage(Options),
+    /// Two servers and an array: failover with a disk `witness`, and the `pauses` and `rates` of a pool (root)
+    Array(Options),
     /// VMs: an import beside `qemu-img convert`, and ten clones of a template (root)
     Vms(Options),
     /// `iops`, `smb`, `hosted` and API `lists` beside the optimized programs in the directory SANCTUM_PREVIOUS (root)
@@ -183,6 +185,23 @@ const STORAGE: Needs = Needs {
     ..CEPH
 };
 
+const ARRAY: Needs = Needs {
+    name: "array",
+    packages: &[
+        "busybox-static",
+        "fio",
+        "iproute2",
+        "nftables",
+        "open-iscsi",
+        "python3-venv",
+        "qemu-system-x86",
+        "sg3-utils",
+        "xfsprogs",
+    ],
+    build: &[],
+    ..CEPH
+};
+
 const VMS: Needs = Needs {
     name: "vms",
     packages: &[
@@ -228,6 +247,7 @@ impl Bench {
             Some(Subject::Branch(options)) => measure(root, &BRANCH, options, &[])?,
             Some(Subject::Snapshots(options)) => measure(root, &SNAPSHOTS, options, &[])?,
             Some(Subject::Ceph(options)) => measure(root, &CEPH, options, &[])?,
+            Some(Subject::Array(options)) => measure(root, &ARRAY, options, &[])?,
             Some(Subject::Storage(options)) => measure(root, &STORAGE, options, &[])?,
             Some(Subject::Vms(options)) => measure(root, &VMS, options, &[])?,
             Some(Subject::Previous(options)) => measure(root, &PREVIOUS, options, &[])?,

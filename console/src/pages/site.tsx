@@ -11,12 +11,17 @@ import { addressOf, ROLES, type Service, useSite } from "../parts/site";
 import { Answered, Nothing } from "../parts/trouble";
 import { View } from "../parts/view";
 import { MakeToken } from "./cluster/token";
+import { AddPool } from "./site/add-pool";
 import { SiteBackup } from "./site/backup";
-import { AddHosts, AddPool, CreateSite, RemoveHost } from "./site/dialogs";
+import { AddHosts, CreateSite, RemoveHost } from "./site/dialogs";
 
 const COLUMNS: Column<Service>[] = [
-  { title: "Host", by: ({ host }) => host, cell: (service) => <a href={addressOf("/", service)}>{service.host}</a> },
-  { title: "Role", by: ({ role }) => role, cell: ({ role }) => ROLES[role] },
+  {
+    title: "Host",
+    by: ({ host }) => host,
+    cell: (service) => (service.floating ? "Any node" : <a href={addressOf("/", service)}>{service.host}</a>),
+  },
+  { title: "Role", by: ({ role }) => role, cell: ({ role, floating }) => (floating ? "array" : ROLES[role]) },
   { title: "Addresses", cell: ({ addresses }) => addresses.map((address) => address.replace(/:\d+$/, "")).join(", ") },
   {
     title: "Provides",
@@ -49,8 +54,8 @@ export default function Site() {
       </Button>
     </>
   );
-  const actions = ({ host }: Service) =>
-    services.some((one) => one.host === host && one.local)
+  const actions = ({ host, floating }: Service) =>
+    floating || services.some((one) => one.host === host && one.local)
       ? []
       : [{ title: "Remove host", isDanger: true, onClick: () => open(<RemoveHost host={host} onClose={onClose} />) }];
   return (

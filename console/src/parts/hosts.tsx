@@ -57,7 +57,9 @@ export function Browse({
   const known = useKnown();
   const [chosen, setChosen] = useState("");
   const [error, setError] = useState<unknown>();
-  const services = (useSite().data?.services ?? []).filter(({ role }) => SITE_ROLES[purpose]?.includes(role));
+  const services = (useSite().data?.services ?? []).filter(
+    ({ role, floating }) => !floating && SITE_ROLES[purpose]?.includes(role),
+  );
   const others = [
     ...services.map((one) => [targetOf(one), `${one.host} (${ROLES[one.role]})`] as const),
     ...(known.data ?? [])

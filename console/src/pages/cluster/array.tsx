@@ -35,7 +35,12 @@ export const LoginFields = ({ form: { bind } }: { form: Form }) => (
       help="The array's IP addresses. The default port is 3260."
       required
     />
-    <TextField label="CHAP user name" {...bind("user")} help="Leave empty if the array uses no CHAP." autoComplete="off" />
+    <TextField
+      label="CHAP user name"
+      {...bind("user")}
+      help="Leave empty if the array uses no CHAP."
+      autoComplete="off"
+    />
     <TextField label="CHAP secret" type="password" {...bind("secret")} autoComplete="new-password" />
   </>
 );

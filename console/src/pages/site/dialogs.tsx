@@ -1,15 +1,9 @@
 /** The dialogs that create and change a site. */
 
-import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
-import { client, requestTo } from "../../api/client";
-import { answerOf } from "../../parts/act";
-import { CheckField, ChoiceField, LinesField, SelectField, TextField } from "../../parts/fields";
-import { optionsOf, useForm } from "../../parts/form";
-import { useDiskFields } from "../../parts/mount-source";
-import type { Service } from "../../parts/site";
-import { followed } from "../../parts/task";
-import { Answered } from "../../parts/trouble";
+import { client } from "../../api/client";
+import { CheckField, LinesField, TextField } from "../../parts/fields";
+import { useForm } from "../../parts/form";
 import { type Closable, tokensOf, Workflow } from "../../parts/workflow";
 
 const TOKENS = "One token for each host, from `sanctum site prepare` on that host.";
@@ -66,73 +60,6 @@ export function AddHosts({ onClose }: Closable) {
       onClose={onClose}
     >
       <LinesField label="Tokens" value={text} onChange={setText} help={TOKENS} />
-    </Workflow>
-  );
-}
-
-export function AddPool({ services, onClose }: Closable & { services: Service[] }) {
-  const hosts = services.filter(({ role }) => role === "san").map(({ host }) => host);
-  const separate = hosts.find((host) => !services.some((one) => one.host === host && one.role === "node"));
-  const { values, bind } = useForm({
-    name: "",
-    type: "directory" as "directory" | "disk",
-    path: "",
-    host: separate ?? hosts[0] ?? "",
-  });
-  const { host } = values;
-  const [name, isDisk] = [values.name.trim(), values.type === "disk"];
-  const Request = requestTo(`${host}/san`);
-  const unused = useQuery({
-    queryKey: ["unused disks", host],
-    queryFn: () => answerOf(client.GET("/api/v1/host/mounts", { Request })),
-    enabled: isDisk,
-    staleTime: "static",
-    gcTime: 0,
-  });
-  const { fields, source } = useDiskFields(unused.data?.disks ?? [], host);
-  const path = isDisk ? `/srv/sanctum/${name}` : values.path.trim();
-  const send = async () => {
-    if (isDisk && source) {
-      const task = await answerOf(client.POST("/api/v1/host/mounts", { body: { name, source }, Request }));
-      await followed(task, () => {}, { Request });
-    }
-    return client.POST("/api/v1/site/pools", { body: { name, path, host } });
-  };
-  const isTaken = services.some(({ pools }) => pools.includes(name));
-  return (
-    <Workflow
-      title="Create pool"
-      about="The cluster creates the disks of VMs in a pool. They are unavailable while the pool's host is down."
-      wrong={!name || isTaken || !host || !(isDisk ? source : path)}
-      send={send}
-      onClose={onClose}
-    >
-      <TextField label="Name" {...bind("name")} wrong={isTaken && "A pool has this name."} required />
-      <SelectField
-        label="Host"
-        {...bind("host")}
-        options={optionsOf(hosts)}
-        wrong={!hosts.length && "The site has no SAN."}
-      />
-      <ChoiceField
-        label="Storage"
-        {...bind("type")}
-        options={[
-          ["directory", "A directory"],
-          ["disk", "An unused disk"],
-        ]}
-      />
-      {isDisk ? (
-        <Answered of={unused}>{() => fields}</Answered>
-      ) : (
-        <TextField
-          label="Directory"
-          {...bind("path")}
-          placeholder="/srv/pool"
-          help="A new or empty directory."
-          required
-        />
-      )}
     </Workflow>
   );
 }

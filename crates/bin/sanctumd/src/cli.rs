@@ -12,7 +12,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::{init, limits, log_filter, repair, run};
+use crate::{init, limits, log_filter, pool_server, repair, run};
 
 /// What is logged where nothing else is said: of libraries that tell each step, only what is wrong.
 pub(crate) const LOG: &str = "info,openraft=warn,netlink_proto=error";
@@ -62,6 +62,9 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         directory: PathBuf,
     },
+    /// Serve a pool on an array's LUN (internal: started by the service)
+    #[command(hide = true)]
+    PoolServer(PoolServer),
     /// Serve the TPM of one VM (internal: started by the service)
     #[command(hide = true)]
     Tpm {
@@ -118,7 +121,23 @@ pub(crate) struct Run {
         default_value = LOG,
         value_parser = filter
     )]
-    log: String,
+    pub(crate) log: String,
+    /// Where a pool's service shows its node that it is alive.
+    #[arg(skip)]
+    pub(crate) alive_file: Option<PathBuf>,
+}
+
+/// The role that serves a pool.
+#[derive(Args, Debug)]
+pub(crate) struct PoolServer {
+    /// Name of the role
+    pub(crate) name: String,
+    /// Address of the role
+    pub(crate) address: std::net::IpAddr,
+    /// Mount point of the LUN
+    pub(crate) directory: PathBuf,
+    /// Runtime directory
+    pub(crate) run_dir: PathBuf,
 }
 
 /// How the data path talks to the kernel.
@@ -201,6 +220,10 @@ impl Cli {
                 log(&run.log, Some(&run.run_dir));
                 run::run(&run)
             }
+            Command::PoolServer(server) => pool_server::prepare(&server).and_then(|run| {
+                log(&run.log, Some(&run.run_dir));
+                run::run(&run)
+            }),
             Command::Init(init) => return init.run(),
             Command::Restore { dir, generation } => repair::restore(&dir.data_dir, generation),
             Command::RestoreBackup { dir } => {

@@ -76,15 +76,7 @@ pub(crate) fn init(wanted: &Init) -> Result<Report, Problem> {
         let image = image(&dir, wanted.size)?;
         serve_first_lun(&mut document, wanted, port, image);
     }
-    let plan = store
-        .propose(document.clone(), &|document| {
-            changes::check_new(document, &dir, &|name| secrets.contains(name))
-        })
-        .map_err(|error| errors::propose(&error))?;
-    let who = Caller::this_user();
-    store
-        .commit(plan, &who, "initial setup")
-        .map_err(|error| errors::commit(&error))?;
+    commit_first(&dir, &store, document.clone(), &secrets)?;
     let mut report = report(&dir, &document, wanted.portal.port(), true);
     if let Some(moved) = document
         .service
@@ -99,6 +91,24 @@ pub(crate) fn init(wanted: &Init) -> Result<Report, Problem> {
         ));
     }
     Ok(report)
+}
+
+/// Checks and stores the first revision of the settings.
+pub(crate) fn commit_first(
+    dir: &DataDir,
+    store: &Store,
+    document: Document,
+    secrets: &Secrets,
+) -> Result<(), Problem> {
+    let plan = store
+        .propose(document, &|document| {
+            changes::check_new(document, dir, &|name| secrets.contains(name))
+        })
+        .map_err(|error| errors::propose(&error))?;
+    store
+        .commit(plan, &Caller::this_user(), "initial setup")
+        .map(drop)
+        .map_err(|error| errors::commit(&error))
 }
 
 /// What is there already. Read without a lock, so that it works beside a running service.

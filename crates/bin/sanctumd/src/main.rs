@@ -15,6 +15,7 @@ mod cli;
 mod init;
 mod limits;
 mod log_filter;
+mod pool_server;
 mod reclaim;
 mod repair;
 mod run;

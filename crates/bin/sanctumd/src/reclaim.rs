@@ -8,19 +8,21 @@ use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabiliti
 /// Exists if the host is a node.
 const NODE_UNIT: &str = "/etc/systemd/system/multi-user.target.wants/sanctum-node.service";
 
+/// Needs `CAP_SYS_RESOURCE`. The marks survive `exec`.
+pub(crate) fn mark() -> std::io::Result<()> {
+    rustix::process::configure_io_flusher_behavior(true)?;
+    std::fs::write("/proc/self/oom_score_adj", "-900")
+}
+
 /// Uses and drops the one capability that the SAN's unit grants. Call this before any thread starts.
 pub(crate) fn protect() -> Result<()> {
     if !capabilities(None).is_ok_and(|sets| sets.permitted == CapabilitySet::SYS_RESOURCE) {
         return Ok(());
     }
-    if std::path::Path::new(NODE_UNIT).exists() {
-        let flusher =
-            rustix::process::configure_io_flusher_behavior(true).map_err(std::io::Error::from);
-        if let Err(error) =
-            flusher.and_then(|()| std::fs::write("/proc/self/oom_score_adj", "-900"))
-        {
-            tracing::warn!(%error, "cannot protect the service from memory pressure");
-        }
+    if std::path::Path::new(NODE_UNIT).exists()
+        && let Err(error) = mark()
+    {
+        tracing::warn!(%error, "cannot protect the service from memory pressure");
     }
     let none = CapabilitySet::empty();
     set_capabilities(

@@ -189,7 +189,12 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     // Bind first: a token names these addresses, and the first health evaluation reports those that cannot be bound.
     let listeners = Listeners::start(app.clone(), people.clone(), ASSETS);
     let serving = boxed::spawn_on(&api, server::serve(app.clone(), listener, stopping));
-    let watchdog = watchdog::start(&app, &people, serving.abort_handle());
+    let watchdog = watchdog::start(
+        &app,
+        &people,
+        serving.abort_handle(),
+        flags.alive_file.clone(),
+    );
     let monitors = start_monitoring(&app, &people);
     started(&app, loaded);
 

@@ -4,7 +4,10 @@
 //! shard of the data path. So a dead disk, that of the data directory too, starts nothing anew, and what can be mended
 //! by a new start is. Whoever does not answer is named in the log before the manager ends the process.
 
+use std::fs::File;
 use std::future::Future;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -23,9 +26,17 @@ type Part = (
     Box<dyn Fn() -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + Sync>,
 );
 
-/// Watches while the service manager asks for it; ends with the runtime that it is called in.
-pub(crate) fn start(app: &App, api: &Handle, socket: AbortHandle) -> Option<JoinHandle<()>> {
-    let bound = sd_notify::watchdog_enabled()?;
+/// Watches while the service manager asks for it, or a node reads `alive_file`; ends with the runtime that it is called in.
+pub(crate) fn start(
+    app: &App,
+    api: &Handle,
+    socket: AbortHandle,
+    alive_file: Option<PathBuf>,
+) -> Option<JoinHandle<()>> {
+    let bound = match alive_file {
+        Some(_) => cluster::array_pool::WATCHDOG,
+        None => sd_notify::watchdog_enabled()?,
+    };
     let (control, service) = (app.control().clone(), app.san().clone());
     let mut parts = vec![
         runtime("the API", api.clone()),
@@ -43,9 +54,22 @@ pub(crate) fn start(app: &App, api: &Handle, socket: AbortHandle) -> Option<Join
     if let Ok(branched) = app.branch_cache() {
         parts.push(runtime("the branch cache", branched.runtime().clone()));
     }
-    Some(boxed::spawn(watch(parts, bound, || {
-        crate::run::notify(&[NotifyState::Watchdog]);
-    })))
+    let tell = move || match &alive_file {
+        Some(file) => _ = write_time(file),
+        None => crate::run::notify(&[NotifyState::Watchdog]),
+    };
+    Some(boxed::spawn(watch(parts, bound, tell)))
+}
+
+/// The file is in memory.
+fn write_time(file: &Path) -> std::io::Result<()> {
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    let file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(file)?;
+    file.write_all_at(&now.tv_sec.to_be_bytes(), 0)
 }
 
 fn part<F>(name: &'static str, ask: impl Fn() -> F + Send + Sync + 'static) -> Part

@@ -13,27 +13,18 @@ use node::node::{Node, initiator_prefix};
 use node::route;
 use tokio::time::sleep;
 
-use crate::disks::{LunAddress, seal};
+use crate::disks::{Array, LunAddress};
 use crate::error::Error;
 use crate::limits;
 use crate::members::{look, retire_witness, wait_until_not_voter};
 use crate::outcome::Part;
 use crate::progress::{Progress, StepError};
 
-/// The tests of an array, which need the management layer.
-pub trait Array: Sync {
-    /// Logs in, and returns the LUN's identity.
-    fn identify(&self) -> boxed::BoxFuture<'_, Result<String, StepError>>;
-    /// Fails unless one node can fence another on the LUN.
-    fn test_fencing<'a>(&'a self, identity: &'a str)
-    -> boxed::BoxFuture<'a, Result<(), StepError>>;
-}
-
 impl From<disk_witness::Error> for StepError {
     fn from(error: disk_witness::Error) -> Self {
         let advice = match error {
             disk_witness::Error::InUse(_) => {
-                "nothing was written; create a new LUN of 2 GB that only this cluster's nodes can access"
+                "nothing was written; create a new LUN that only this cluster's nodes can access"
             }
             _ => "check the LUN and its access rules on the array, then try again",
         };
@@ -129,18 +120,8 @@ async fn check(
     array: &dyn Array,
 ) -> Result<(WitnessLun, Content, Vec<Command>), StepError> {
     look(node, check_nodes)?;
-    let sealed = new.chap.map(|chap| seal(node, DiskWitness::SECRET, chap));
-    let (chap, set_secret) = sealed.transpose()?.unzip();
-    let disk = Disk {
-        target: new.target.to_owned(),
-        lun: new.lun,
-        portals: new.portals.to_vec(),
-        identity: array.identify().await?,
-        chap,
-        ..Disk::default()
-    };
+    let (disk, commands) = new.disk(node, array.identify().await?, DiskWitness::SECRET)?;
     let lun = WitnessLun::new(node, disk, new.chap.map(|(_, secret)| secret));
-    let commands = Vec::from_iter(set_secret);
     look(node, |state| {
         rehearse(state.clone(), &commands, lun.witness())
     })

@@ -27,6 +27,42 @@ pub struct LunAddress<'a> {
     pub chap: Option<(&'a str, &'a str)>,
 }
 
+impl LunAddress<'_> {
+    /// The LUN's entry in the database, and the command that stores its CHAP secret under the name `secret`.
+    pub(crate) fn disk(
+        &self,
+        node: &Node,
+        identity: String,
+        secret: &str,
+    ) -> Result<(Disk, Vec<Command>), StepError> {
+        let sealed = self.chap.map(|chap| seal(node, secret, chap));
+        let (chap, set_secret) = sealed.transpose()?.unzip();
+        let disk = Disk {
+            target: self.target.to_owned(),
+            lun: self.lun,
+            portals: self.portals.to_vec(),
+            identity,
+            chap,
+            ..Disk::default()
+        };
+        Ok((disk, Vec::from_iter(set_secret)))
+    }
+}
+
+/// The name of the CHAP secret of a cluster disk on an array.
+pub(crate) fn secret_name(disk: &str) -> String {
+    format!("chap.disk.{disk}")
+}
+
+/// The tests of an array, which need the management layer.
+pub trait Array: Sync {
+    /// Logs in, and returns the LUN's identity.
+    fn identify(&self) -> boxed::BoxFuture<'_, Result<String, StepError>>;
+    /// Fails unless one node can fence another on the LUN.
+    fn test_fencing<'a>(&'a self, identity: &'a str)
+    -> boxed::BoxFuture<'a, Result<(), StepError>>;
+}
+
 impl std::fmt::Display for LunAddress<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "LUN {} of {}", self.lun, self.target)
@@ -144,23 +180,16 @@ pub async fn add_third_party(
             ));
         }
         let identity = identify.await?;
-        let secret = format!("chap.disk.{}", new.name);
-        let sealed = chap.map(|chap| seal(&node, &secret, chap)).transpose()?;
-        let (chap, set_secret) = sealed.unzip();
-        let disk = Disk {
-            target: new.target.to_owned(),
-            lun: new.lun,
-            portals: portals.to_vec(),
-            identity: identity.clone(),
+        let (target, lun, name) = (new.target, new.lun, new.name.to_owned());
+        let address = LunAddress {
+            target,
+            lun,
+            portals,
             chap,
-            guests: None,
-            gate: None,
-            gateways: Vec::new(),
-            volume: None,
-            format: new.format.map(str::to_owned),
         };
-        let name = new.name.to_owned();
-        let mut commands = Vec::from_iter(set_secret);
+        let (mut disk, mut commands) =
+            address.disk(&node, identity.clone(), &secret_name(&name))?;
+        disk.format = new.format.map(str::to_owned);
         commands.push(Command::AddDisk { name, disk });
         Ok((identity, commands))
     };
@@ -172,7 +201,7 @@ pub async fn add_third_party(
 }
 
 /// The CHAP account of a disk, and the command that stores its encrypted secret.
-pub(crate) fn seal(
+fn seal(
     node: &Node,
     name: &str,
     (user, secret): (&str, &str),
@@ -218,7 +247,7 @@ pub async fn remove(host: &ClusterHost, name: &str, progress: &mut Progress) -> 
 }
 
 /// Commands that remove the secrets and the SAN entries that only this disk uses.
-fn leftovers(state: &cluster::State, name: &str) -> Vec<Command> {
+pub(crate) fn leftovers(state: &cluster::State, name: &str) -> Vec<Command> {
     let Some(disk) = state.disks.get(name) else {
         return Vec::new();
     };

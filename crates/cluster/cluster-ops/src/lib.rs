@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod array_pool;
 pub mod disk_witness;
 pub mod disks;
 mod error;

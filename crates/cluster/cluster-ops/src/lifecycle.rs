@@ -135,6 +135,14 @@ pub async fn destroy(
             "first run `sanctum storage destroy`; with `--force`, the storage keeps its data but no longer fails over",
         ));
     }
+    let mut services = look(&node, crate::site::services);
+    services.retain(|service| !service.is_node());
+    for pool in services.extract_if(.., |it| look(&node, |state| state.is_pool_server(&it.name))) {
+        progress.advise(format!(
+            "the LUN of {} keeps its disks; to read them, mount it on one Linux host",
+            pool.name
+        ));
+    }
     // A failure is in the report, and does not keep the cluster.
     let _ = progress.step("stop all roles", stop_roles(&node)).await;
     if let Some(lun) = WitnessLun::current(&node) {
@@ -143,13 +151,10 @@ pub async fn destroy(
     let own = host.trust().fingerprint().to_string();
     let (name, members, sans) = look(&node, |state| {
         let sans = state.disks.values().filter_map(|disk| disk.gate.clone());
-        let sans: BTreeSet<String> = sans.collect();
+        let sans = BTreeSet::from_iter(sans.filter(|san| !state.is_pool_server(san)));
         (state.settings.name.clone(), others(state, &own), sans)
     });
-    for service in look(&node, crate::site::services)
-        .iter()
-        .filter(|service| !service.is_node())
-    {
+    for service in &services {
         crate::site::release(&node, service, progress).await;
     }
     for (member, place) in &members {
@@ -177,7 +182,11 @@ async fn stop_roles(node: &Node) -> Result<String, StepError> {
         name: name.clone(),
         wish: Wish::Offline,
     };
-    let commands = look(node, |state| state.roles.keys().map(stop).collect());
+    let commands = look(node, |state| {
+        let mut names = Vec::from_iter(state.roles.keys());
+        names.sort_by_key(|name| state.is_pool_server(name));
+        names.into_iter().map(stop).collect()
+    });
     let asked = node.member().ask(Command::Each { commands }).await;
     asked.map_err(Error::Command)?;
     let mut changes = node.member().voter().watch();

@@ -31,3 +31,6 @@ pub(crate) const OUTCOME_DETAILS_TIME: Duration = Duration::from_secs(30);
 
 /// How long a new disk witness may take to receive the database, which has at most 32 MiB, and the nodes to log in.
 pub(crate) const WITNESS_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How long the role of a pool may take to start or stop. Its resources have shorter timeouts, so this expires only if no node starts or stops it.
+pub(crate) const POOL_ROLE_TIME_MAX: Duration = Duration::from_mins(10);

@@ -133,7 +133,10 @@ async fn survey(
             Err(_) => {}
         }
     }
-    for (name, helper) in &state.helpers {
+    // A pool on an array runs only while the nodes do.
+    let helpers = state.helpers.iter();
+    let helpers = Vec::from_iter(helpers.filter(|(name, _)| !state.is_pool_server(name)));
+    for (name, helper) in &helpers {
         let mut own = answers
             .iter()
             .filter(|(at, _)| helper.addresses.contains(at));
@@ -141,7 +144,7 @@ async fn survey(
             return Err(Error::StopUnconfirmed(format!("{name} did not answer")));
         }
     }
-    if !force && state.helpers.is_empty() && !state.disks.is_empty() {
+    if !force && helpers.is_empty() && !state.disks.is_empty() {
         return Err(Error::StopUnconfirmed(
             "it has no witness or Sanctum SAN to ask".to_owned(),
         ));

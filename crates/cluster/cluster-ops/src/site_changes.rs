@@ -22,6 +22,9 @@ use crate::{ClusterHost, Error, Progress, StepError, networks, nodes, pools, wit
 /// The name of the pool that a new site gets.
 pub const FIRST_POOL: &str = "main";
 
+pub(crate) const BACKUP_ADVICE: &str =
+    "to back up this pool's VMs, run or repeat `sanctum site add-repository`";
+
 /// Creates a site with the hosts of `new.node_tokens`, or makes this host's cluster one. `pool` is the first pool.
 #[boxed::future]
 pub async fn create(
@@ -128,7 +131,15 @@ pub async fn add(
         .iter()
         .map(|guest| guest.introduction.name.clone())
         .collect();
+    let has_node = guests.iter().any(|it| it.purpose() == Purpose::Join);
     add_all(host, &node, guests, Vec::new(), true, progress).await;
+    if has_node
+        && look(&node, |state| {
+            state.roles.keys().any(|it| state.is_pool_server(it))
+        })
+    {
+        progress.advise("give the new node access to the array's LUNs, and repeat `sanctum site add-repository --existing` for a share");
+    }
     Ok(names)
 }
 
@@ -276,6 +287,9 @@ async fn add_service(
 /// The services with a role on hosts that are not nodes. Those of an evicted node do not count.
 fn separate(state: &State, role: ServiceRole) -> impl Iterator<Item = Service> {
     let is_apart = move |service: &Service| {
+        if state.is_pool_server(&service.name) {
+            return false;
+        }
         if service.name == format!("{}-{}", service.host, role.name())
             && state.service(&service.host).is_none()
         {
@@ -354,7 +368,8 @@ async fn choose_witness(host: &ClusterHost, node: &Node, is_last: bool, progress
         }
         None if look(node, |state| state.nodes.len() == 2) => progress.advise(
             "add a witness: with only two hosts, the site stops if one particular host fails. Run \
-             `sanctum site prepare --witness` on a third host, then `sanctum site add`",
+             `sanctum site prepare --witness` on a third host, then `sanctum site add`, or use a LUN with \
+             `sanctum cluster witness set --disk`",
         ),
         None => {}
     }
@@ -399,6 +414,7 @@ pub async fn add_pool(
             .find(|service| service.role == ServiceRole::San),
         None => look(&node, |state| default_san(state, node.name())),
     };
+    let san = san.filter(|it| !look(&node, |state| state.is_pool_server(&it.name)));
     let san = san.ok_or_else(|| Error::NotInSite("SAN on that host".to_owned()))?;
     let new = cluster::pool::Pool {
         remote: pool.name.clone(),
@@ -408,12 +424,12 @@ pub async fn add_pool(
         .map_err(node::member::AskError::from)?;
     create_pool(host, &node, Some(san), pool, progress).await;
     if !progress.report().has_failure() {
-        progress.advise("to back up this pool's VMs, run or repeat `sanctum site add-repository`");
+        progress.advise(BACKUP_ADVICE);
     }
     Ok(())
 }
 
-async fn create_pool(
+pub(crate) async fn create_pool(
     host: &ClusterHost,
     node: &Node,
     san: Option<Service>,
@@ -446,7 +462,7 @@ async fn create_pool(
         .await;
     if created.is_err() {
         return progress.advise(format!(
-            "fix the cause, then run `sanctum site add-pool {name} --path DIR`"
+            "fix the cause, then create the pool with `sanctum site add-pool {name}`"
         ));
     }
     if let Err(error) = pools::add(host, name, name, &token, progress).await {

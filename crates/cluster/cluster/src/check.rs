@@ -73,6 +73,7 @@ pub(crate) fn role(state: &State, own: &str, role: &Role) -> Checked {
         }
     }
     threshold(own, role.moves)?;
+    pool_server(state, own, role)?;
     after(state, own, role)?;
     for each in role.resources.keys() {
         resource(state, own, role, each)?;
@@ -84,6 +85,24 @@ pub(crate) fn role(state: &State, own: &str, role: &Role) -> Checked {
         return Err(senseless(own, why));
     }
     beside_others(state, own, role)
+}
+
+/// Only the placement of a pool's role can change, because its service changes the owner of its directory as root.
+fn pool_server(state: &State, own: &str, role: &Role) -> Checked {
+    if role.pool_address().is_none() && !state.is_pool_server(own) {
+        return Ok(());
+    }
+    let known = state.roles.get(own).map_or(role, |it| &it.role);
+    let net = known.resources.values().find_map(|it| match it.kind {
+        Kind::Address { address, prefix } => ipnet::IpNet::new(address, prefix).ok(),
+        _ => None,
+    });
+    let is_standard = |net| crate::array_pool::role(own, net).resources == role.resources;
+    if !net.is_some_and(is_standard) || !role.after.is_empty() {
+        let why = "the role of a pool is created with `sanctum site add-pool`, and its resources and start order cannot be changed";
+        return Err(senseless(own, why));
+    }
+    Ok(())
 }
 
 /// Roles that come first are there, and none of them waits for this one.
@@ -202,14 +221,12 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
     let is_address = |name: &str| matches!(role.resources[name].kind, Kind::Address { .. });
     let not_a_disk = |name: &str| senseless(about, format!("{name} is not a disk resource"));
     match kind {
-        Kind::Address { address, prefix } => role_address(state, about, *address, *prefix)?,
-        Kind::Disk { disk } => {
-            if !state.disks.contains_key(disk) {
-                return Err(Refusal::Unknown {
-                    what: "disk".to_owned(),
-                    name: disk.clone(),
-                });
-            }
+        Kind::Address { address, prefix } => role_address(state, about, role, *address, *prefix)?,
+        Kind::Disk { disk } if !state.disks.contains_key(disk) => {
+            return Err(Refusal::Unknown {
+                what: "disk".to_owned(),
+                name: disk.clone(),
+            });
         }
         Kind::FileSystem { on, mount, .. } => {
             if !is_disk(on) {
@@ -263,7 +280,7 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
             virtual_disks(about, role, kind)?;
             shared_disks(state, about, role, machine)?;
         }
-        Kind::Program { .. } | Kind::Share { .. } | Kind::Name { .. } | Kind::Unit { .. } => {}
+        _ => {}
     }
     Ok(())
 }
@@ -326,7 +343,13 @@ fn shared_disks(state: &State, about: &str, role: &Role, machine: &Machine) -> C
 }
 
 /// A host can have it, and it is in no network that is kept from clients.
-fn role_address(state: &State, about: &str, address: std::net::IpAddr, prefix: u8) -> Checked {
+fn role_address(
+    state: &State,
+    about: &str,
+    role: &Role,
+    address: std::net::IpAddr,
+    prefix: u8,
+) -> Checked {
     let full = if address.is_ipv4() { 32 } else { 128 };
     let usable = !address.is_unspecified() && !address.is_loopback() && !address.is_multicast();
     if !usable || prefix == 0 || prefix > full {
@@ -337,6 +360,8 @@ fn role_address(state: &State, about: &str, address: std::net::IpAddr, prefix: u
     }
     let mut networks = state.networks.iter();
     let network = networks.find(|network| network.subnet.contains(&address));
+    // The clients of a pool are the nodes.
+    let network = network.filter(|_| role.pool_address().is_none());
     if let Some(network) = network.filter(|network| network.role != NetworkRole::Client) {
         let why = format!(
             "{} is not a client network: choose an address in a client network (see `sanctum cluster network list`)",
@@ -434,7 +459,10 @@ fn only_one(kind: &Kind) -> Option<(u8, String)> {
         Kind::Unit { unit } => (3, unit.clone()),
         Kind::Name { name, .. } => (4, name.to_lowercase()),
         Kind::Machine { machine } => (5, machine.identity.to_lowercase()),
-        Kind::Agent { .. } | Kind::Program { .. } | Kind::Share { .. } => return None,
+        Kind::Agent { .. }
+        | Kind::Program { .. }
+        | Kind::Share { .. }
+        | Kind::PoolServer { .. } => return None,
     })
 }
 

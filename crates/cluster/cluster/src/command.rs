@@ -578,9 +578,12 @@ impl Command {
     fn needs_sites_level(&self) -> bool {
         use crate::devices::{Edit, Step};
         match self {
-            Self::AddRole { role, .. } | Self::SetRole { role, .. } => role
-                .machine()
-                .is_some_and(crate::machine::Machine::needs_sites_level),
+            Self::AddRole { role, .. } | Self::SetRole { role, .. } => {
+                role.pool_address().is_some()
+                    || role
+                        .machine()
+                        .is_some_and(crate::machine::Machine::needs_sites_level)
+            }
             Self::Device {
                 step: Step::Begin(edit),
                 ..

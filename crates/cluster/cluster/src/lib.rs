@@ -48,6 +48,7 @@
 #![forbid(unsafe_code)]
 
 pub mod agent;
+pub mod array_pool;
 mod check;
 pub mod command;
 pub mod devices;

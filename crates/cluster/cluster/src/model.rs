@@ -600,6 +600,13 @@ pub enum Kind {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
     },
+    /// The iSCSI service of a pool on an array's LUN. `sanctum site add-pool` creates it.
+    PoolServer {
+        /// Mount point of the pool's file system.
+        directory: PathBuf,
+        /// The role's IP address.
+        address: IpAddr,
+    },
     /// A virtual machine.
     Machine {
         /// Hardware of the VM.

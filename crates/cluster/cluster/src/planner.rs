@@ -200,6 +200,9 @@ impl Draft<'_> {
         }
         let standing = &self.state.roles[name];
         let stops = standing.role.wish == Wish::Offline || self.state.must_stop(name);
+        if stops && self.state.pool_must_wait(name) && failure(standing).is_none() {
+            return;
+        }
         // A VM can be saved only when all its memory has arrived.
         if stops
             && standing.keeps_memory()
@@ -370,6 +373,7 @@ impl Draft<'_> {
                 .role
                 .after
                 .iter()
+                .chain(self.state.pool_servers_of(&standing.role))
                 .any(|first| self.finds_home(first))
             || standing.waits_for_disks(self.seen.now)
             || self.state.awaited(&standing.role, self.seen.now).is_some()

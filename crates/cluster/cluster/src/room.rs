@@ -621,18 +621,23 @@ impl State {
     /// A role that another one waits for: it comes first, and is not there yet or has not been for long enough. What nobody
     /// wants or can have, and what failed, is not waited for.
     #[must_use]
-    pub fn awaited<'a>(&self, role: &'a Role, now: Millis) -> Option<&'a str> {
+    pub fn awaited<'a>(&'a self, role: &'a Role, now: Millis) -> Option<&'a str> {
         let pause = u64::from(role.delay.unwrap_or_default()) * 1000;
-        let is_awaited = |first: &Standing| match (&first.at, first.ran) {
+        let is_awaited = |first: &Standing, pause: u64| match (&first.at, first.ran) {
             // A clock that was set back makes nobody wait.
             (Some(_), Some(since)) => now.checked_sub(since).is_some_and(|ago| ago < pause),
             (Some(at), None) => !at.reached.values().any(Reached::is_failed),
             (None, _) => first.wants_owner() && !first.homeless,
         };
-        let mut first = role.after.iter();
+        let pools = self.pool_servers_of(role).into_iter().map(|name| (name, 0));
+        let mut first = role.after.iter().map(|name| (name, pause)).chain(pools);
         first
-            .find(|name| self.roles.get(*name).is_some_and(is_awaited))
-            .map(String::as_str)
+            .find(|(name, pause)| {
+                self.roles
+                    .get(*name)
+                    .is_some_and(|it| is_awaited(it, *pause))
+            })
+            .map(|(name, _)| name.as_str())
     }
 
     /// What the loss of one node would leave without a place, by trial: each node's machines are given to the others, as the

@@ -24,7 +24,7 @@ use crate::{limits, route};
 
 const NO_HOLDER: &str = "no node runs the disk witness";
 
-/// How the disk witness stands on one node.
+/// Status of the disk witness on one node.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Status {
     /// Why this node could not run the witness now.

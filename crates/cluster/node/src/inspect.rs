@@ -58,6 +58,12 @@ impl Node {
             .await
     }
 
+    /// The runtime directory of the SAN that a role runs on this node.
+    #[must_use]
+    pub fn pool_server_directory(&self, role: &str) -> PathBuf {
+        self.host.pool_server_directory(role)
+    }
+
     /// Answers a request from this host's logs and records.
     #[boxed::future]
     pub async fn inspect_local(&self, request: &Inspect) -> Inspected {

@@ -120,7 +120,7 @@ routes! {
     HEARD: Node "heard" (Fingerprint) -> HeardOf;
     /// When the disk witness with the first voter ID can last have answered the second. `None` unless the receiver runs it.
     WITNESS_HEARD: Node "witness-heard" ((VoterId, VoterId)) -> Option<HeardOf>;
-    /// How the disk witness with this voter ID stands on the receiver.
+    /// Status of the disk witness with this voter ID on the receiver.
     WITNESS_STATUS: Node "witness-status" (VoterId) -> Option<crate::disk_witness::Status>;
     /// Controls a VM of the receiver.
     GUEST: Node "guest" (AskGuest) -> Result<Guest, GuestError>;
@@ -134,6 +134,8 @@ routes! {
     SITE_RELEASE: Site "site-release" (()) -> ();
     /// A site token for each other service on the receiving node's host.
     SITE_SERVICES: Site "site-services" (()) -> Vec<String>;
+    /// A site token of the SAN that this role runs on the receiving node.
+    SITE_POOL_SERVER: Site "site-pool-server" (String) -> String;
     /// A token that makes the receiver the witness.
     SITE_WITNESS: Site "site-witness" (()) -> String;
     /// Has a node give a directory to the SAN on its host.

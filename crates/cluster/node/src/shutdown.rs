@@ -187,6 +187,9 @@ fn next(state: &State, node: NodeId, announce: Option<Command>, gives_up: bool) 
         if standing.arrives() || state.is_in_post_copy(standing) {
             return None;
         }
+        if standing.homeless && state.pool_must_wait(name) {
+            return None;
+        }
         let cannot_move = standing.homeless && !state.must_stop(name);
         ((gives_up || cannot_move) && at.node == node && at.order == Order::Run).then(|| {
             Command::Stop {

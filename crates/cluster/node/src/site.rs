@@ -88,6 +88,9 @@ pub struct SitePool {
     pub path: PathBuf,
     /// The user who asks, for the SAN's events.
     pub user: String,
+    /// The pool's disks get the cache mode write-through.
+    #[serde(default)]
+    pub write_through: bool,
 }
 
 /// The stored relation to a site.

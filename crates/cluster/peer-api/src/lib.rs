@@ -62,6 +62,8 @@ node::routes! {
     TASK: NodeOrSite "task" ((u64, Option<u64>)) -> Result<Task, Problem>;
     /// Cancels the task with this number.
     CANCEL_TASK: NodeOrSite "cancel-task" ((u64, String)) -> Result<Task, Problem>;
+    /// Mounts a share on a node's host, unless it is mounted.
+    MOUNT: Site "site-mount" (api::host_setup::NewMount) -> Result<api::host_setup::HostMount, Problem>;
     /// Adds a backup repository to a managed SAN.
     REPOSITORY: Site "site-repository" (site::SharedRepository) -> Result<(), Problem>;
     /// The unencrypted content of a service's configuration backup, and what that lacks.

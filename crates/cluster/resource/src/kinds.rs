@@ -12,7 +12,7 @@ use crate::passed::Passed;
 use crate::program::Program;
 use crate::share::Share;
 use crate::unit::Unit;
-use crate::{Orders, Trouble, disk};
+use crate::{Orders, Trouble, disk, pool_server};
 
 /// A resource as its kind sees it.
 enum Thing<'a> {
@@ -23,6 +23,7 @@ enum Thing<'a> {
     Mount(Mount<'a>),
     Name(Name<'a>),
     Passed(Passed<'a>),
+    PoolServer(&'a std::path::Path, std::net::IpAddr),
     Program(Program<'a>),
     Share(Share<'a>),
     Unit(Unit<'a>),
@@ -75,6 +76,7 @@ impl<'a> Thing<'a> {
                 server: *server,
                 key: key.as_deref().zip(orders.secret.as_ref()),
             }),
+            Kind::PoolServer { directory, address } => Self::PoolServer(directory, *address),
             Kind::Program {
                 program,
                 arguments,
@@ -115,6 +117,9 @@ impl Shared {
             Thing::Mount(one) => one.start(self).await,
             Thing::Name(one) => one.start(self).await,
             Thing::Passed(one) => one.start(self).await,
+            Thing::PoolServer(path, address) => {
+                pool_server::start(self, orders, path, address).await
+            }
             Thing::Program(one) => one.start(self).await,
             Thing::Share(one) => one.start(self).await,
             Thing::Unit(one) => one.start(self).await,
@@ -131,7 +136,7 @@ impl Shared {
             // It leads to an address that comes with the role wherever that goes.
             Thing::Name(_) => Ok(()),
             Thing::Passed(one) => one.forget(&self.disks),
-            Thing::Program(_) => self.family(&orders.place).stop().await,
+            Thing::PoolServer(..) | Thing::Program(_) => self.family(&orders.place).stop().await,
             Thing::Share(one) => one.stop(self, false).await,
             Thing::Unit(one) => one.stop(one.patience).await,
         }
@@ -146,7 +151,7 @@ impl Shared {
             Thing::Mount(one) => one.kill(self).await,
             Thing::Name(_) => Ok(()),
             Thing::Passed(one) => one.forget(&self.disks),
-            Thing::Program(_) => self.family(&orders.place).kill().await,
+            Thing::PoolServer(..) | Thing::Program(_) => self.family(&orders.place).kill().await,
             Thing::Share(one) => one.stop(self, true).await,
             Thing::Unit(one) => one.kill().await,
         }
@@ -162,6 +167,7 @@ impl Shared {
             Thing::Name(one) => one.look(self, thorough).await,
             // Whoever is not to write any more hears so from the SAN.
             Thing::Passed(_) => Ok(()),
+            Thing::PoolServer(..) => pool_server::look(self, &orders.place),
             Thing::Program(one) => one.look(self).await,
             Thing::Share(one) => one.look(self, thorough).await,
             Thing::Unit(one) => one.look(self).await,

@@ -71,6 +71,7 @@ mod mount;
 mod moves;
 mod orders;
 mod passed;
+mod pool_server;
 mod program;
 mod records;
 mod share;

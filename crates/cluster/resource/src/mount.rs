@@ -63,12 +63,13 @@ impl Mount<'_> {
     }
 
     async fn make(self, device: &Path, format: &str) -> Result<(), Trouble> {
-        let (tool, package) = match format {
-            "xfs" => ("mkfs.xfs", "xfsprogs"),
-            _ => ("mkfs.ext4", "e2fsprogs"),
+        let (tool, package, flags) = match format {
+            // Discarding a large LUN can take longer than any timeout.
+            "xfs" => ("mkfs.xfs", "xfsprogs", "-qK"),
+            _ => ("mkfs.ext4", "e2fsprogs", "-q"),
         };
         tracing::info!(place = %self.place, format, "creating a file system on the empty disk");
-        let tool = Tool::new(tool, package)?.arg("-q").arg(device);
+        let tool = Tool::new(tool, package)?.arg(flags).arg(device);
         tool.run(self.patience).await?;
         Ok(())
     }

@@ -268,10 +268,10 @@ pub struct NewDisk {
     pub format: Option<String>,
 }
 
-/// A LUN to use as the witness.
+/// A LUN of another vendor's array, for a witness or a pool.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct NewDiskWitness {
+pub struct ArrayLun {
     /// Target name.
     pub target: String,
     /// LUN number. The LUN must be blank, and have at least 2 GB.

@@ -68,6 +68,9 @@ pub struct SiteService {
     pub local: bool,
     /// Whether it is the cluster's witness.
     pub witness: bool,
+    /// Whether it has no host of its own, but runs as the role of a pool on an array.
+    #[serde(default)]
+    pub floating: bool,
     /// The cluster's pools that it stores.
     pub pools: Vec<String>,
     /// Why it cannot be managed at the moment. Null if it answered the last probe.
@@ -110,6 +113,18 @@ pub struct NewSitePool {
     /// The host whose SAN stores it. Default: the first SAN that is not a node, otherwise this host.
     #[serde(default)]
     pub host: Option<String>,
+}
+
+/// A pool to create on a LUN of another vendor's array.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewArrayPool {
+    /// Pool name.
+    pub name: String,
+    /// A free IP address in a storage network of the nodes. It moves with the pool.
+    pub address: String,
+    /// The LUN, which is formatted.
+    pub disk: crate::cluster::ArrayLun,
 }
 
 /// A backup repository for the VMs of a site.

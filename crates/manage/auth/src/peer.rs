@@ -112,6 +112,16 @@ fn user_name(uid: u32) -> String {
         )
 }
 
+/// The user ID and the group ID of a local user.
+pub fn user_ids(name: &str) -> Option<(u32, Gid)> {
+    let lines = lines_of("/etc/passwd");
+    let fields = lines.iter().find(|fields| field(fields, 0) == name)?;
+    field(fields, 2)
+        .parse()
+        .ok()
+        .zip(field(fields, 3).parse().ok())
+}
+
 /// The number of a group by its name, or of a number as such.
 pub fn group_id(name: &str) -> Option<Gid> {
     lines_of("/etc/group")

@@ -240,7 +240,7 @@ fn check_writable(path: &Path, (user, group): (u32, u32)) -> Result<()> {
     let output = tool::output(command)?;
     output.status.success().then_some(()).ok_or_else(|| {
         problem!(Refused, "the SAN cannot write to the share: {}", output.stderr.trim())
-            .next("allow the SMB user to write; for NFS, map all users to the directory's owner (`all_squash`)")
+            .next("allow the SMB user to write. An NFS export must not squash only root: map all users to the directory's owner (`all_squash`)")
     })
 }
 

@@ -434,6 +434,7 @@ fn what(kind: &Kind) -> String {
             provider, agent, ..
         } => format!("agent {provider}:{agent}"),
         Kind::Program { program, .. } => format!("program {}", program.display()),
+        Kind::PoolServer { address, .. } => format!("iSCSI service of the pool at {address}"),
         Kind::Share { name, path, .. } => format!("share {name} of {}", path.display()),
         Kind::Name { name, .. } => format!("DNS name {name}"),
         Kind::Machine { machine } => format!(

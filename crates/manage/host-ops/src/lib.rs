@@ -9,6 +9,7 @@ pub mod creation;
 mod errors;
 pub mod host_setup;
 mod limits;
+pub mod nfs;
 pub mod pacer;
 pub mod site;
 mod state;

@@ -38,6 +38,7 @@ pub fn view(ops: &HostOps) -> SiteView {
                 witness: state
                     .witness()
                     .is_some_and(|(name, _)| *name == service.name),
+                floating: state.is_pool_server(&service.name),
                 pools: pools.map(|(name, _)| name.clone()).collect(),
                 addresses: service
                     .place

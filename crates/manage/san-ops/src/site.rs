@@ -29,7 +29,12 @@ fn pools_of(ops: &SanOps, cluster: &str) -> Result<Vec<Pool>> {
 /// Creates a pool, unless it exists. It gets the repositories of the site's other pools here.
 #[boxed::future]
 pub async fn create_pool(ops: SanOps, cluster: String, new: SitePool) -> Result<()> {
-    let SitePool { name, path, user } = new;
+    let SitePool {
+        name,
+        path,
+        user,
+        write_through,
+    } = new;
     if ops
         .current()?
         .document
@@ -55,7 +60,7 @@ pub async fn create_pool(ops: SanOps, cluster: String, new: SitePool) -> Result<
         quota: None,
         repositories,
     };
-    requests::pools::add(ops, By::local(user), new)
+    requests::pools::create(ops, By::local(user), new, write_through)
         .await
         .map(drop)
 }
@@ -75,7 +80,7 @@ pub async fn add_repository(ops: SanOps, cluster: String, shared: SharedReposito
     let point = Path::new(MOUNTS).join(&name);
     let mut is_new_mount = false;
     if let Some(share) = share {
-        repository.settings.location = point.join("sanctum").display().to_string();
+        repository.settings.location = host_ops::site::repository::location_in(&point);
         let new = NewMount {
             name: name.clone(),
             source: MountSource::Share(share),

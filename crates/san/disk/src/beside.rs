@@ -39,7 +39,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-pub use identity::{ProcessIdentity, boot_id};
+pub use identity::{ProcessIdentity, boot_id, is_on_cluster_disk, set_on_cluster_disk};
 
 use crate::Backing;
 use crate::error::DeviceError;

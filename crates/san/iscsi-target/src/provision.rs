@@ -20,6 +20,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+pub use disk::beside::set_on_cluster_disk;
 use disk::beside::{Copies, KeyRecord, Pin};
 use disk::{BesideStore, DeviceError, Key, Kind};
 pub use disk::{FileId, ImageObserver, check_raw, check_signature};

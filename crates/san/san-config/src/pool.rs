@@ -32,6 +32,9 @@ pub struct Pool {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "user_text::de::optional_size")]
     pub quota: Option<u64>,
+    /// Whether new disks get the cache mode `write-through`, so that VMs keep running when the SAN loses power. Default: false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub write_through: bool,
     /// Backup repositories that the cluster may back up to and restore from. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<String>,

@@ -1,5 +1,6 @@
 //! `sanctum cluster`: the failover cluster that this host is a node of.
 
+pub(crate) mod array;
 mod create;
 mod disk;
 pub(crate) mod events;

@@ -63,11 +63,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Create a pool for VM disks on an unused disk or in a directory, and add it to the cluster
+    /// Create a pool for VM disks in a directory, or on a disk, an NFS export or an array's LUN, and add it to the cluster
     #[command(
-        after_help = "Examples:\n  sanctum site add-pool main --path /srv/pool\n  sanctum site add-pool fast --disk /dev/nvme1n1 --host node2"
+        after_help = "Examples:\n  sanctum site add-pool main --path /srv/pool\n  sanctum site add-pool fast --disk /dev/nvme1n1 --host node2\n  sanctum site add-pool nas --share nas:/volume1/vms --host node1\n  sanctum site add-pool array --target iqn.1992-04.com.example:vms --portal 10.0.2.20 --address 10.0.2.60"
     )]
-    AddPool(pool::AddPool),
+    AddPool(Box<pool::AddPool>),
     /// Create a backup repository for the VMs of all pools
     ///
     /// Repeat the command after you add a pool on another host. Keep a copy of the password away from the site.
@@ -161,7 +161,7 @@ impl Command {
                     format!("{host} removed"),
                 )
             }
-            Self::AddPool(pool) => return pool.run(context).await,
+            Self::AddPool(pool) => return (*pool).run(context).await,
             Self::AddRepository(repository) => return repository.run(context).await,
             Self::Backup(command) => return command.run(context).await,
         };
@@ -229,8 +229,14 @@ fn row(service: &SiteService) -> Vec<String> {
             .chain(pools),
     );
     vec![
-        service.host.clone(),
-        service.role.name().to_owned(),
+        match service.floating {
+            true => "any node".to_owned(),
+            false => service.host.clone(),
+        },
+        match service.floating {
+            true => "array".to_owned(),
+            false => service.role.name().to_owned(),
+        },
         listed(
             &Vec::from_iter(
                 service

@@ -164,7 +164,7 @@ impl State {
             Kind::Address { address, .. } => network.subnet.contains(&address),
             _ => false,
         };
-        let uses = |standing: &Standing| standing.parts().any(inside);
+        let uses = |it: &Standing| it.role.pool_address().is_none() && it.parts().any(inside);
         let mut roles = self.roles.iter();
         if network.role != NetworkRole::Client
             && let Some((role, _)) = roles.find(|(_, standing)| uses(standing))
@@ -229,6 +229,10 @@ impl State {
                 what: "witness".to_owned(),
                 name: other,
             });
+        }
+        if helper.voter.is_some() && self.is_pool_server(&helper.name) {
+            let why = "a pool runs on a node, so it cannot be the witness: use another LUN of the array with `--disk`";
+            return Err(check::senseless(&helper.name, why));
         }
         if self.is_taken(&helper.name, &helper.host) {
             return Err(Refusal::Exists {

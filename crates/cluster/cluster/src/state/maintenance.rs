@@ -60,7 +60,7 @@ impl Standing {
     }
 
     /// Whether the role has an owner, and no resource that has resisted a forced stop.
-    fn can_stop(&self) -> bool {
+    pub(crate) fn can_stop(&self) -> bool {
         let is_stuck = |reached: &Reached| matches!(reached, Reached::Stuck { .. });
         let at = self.at.as_ref();
         at.is_some_and(|at| !at.reached.values().any(is_stuck))
@@ -241,7 +241,7 @@ impl State {
             let why = "the resources of a VM start and stop together: use `sanctum vm start` or `sanctum vm stop`";
             return Err(senseless(name, why));
         }
-        if name == CORE {
+        if name == CORE || standing.role.pool_address().is_some() {
             let why = "the cluster's own resources start and stop together: use `sanctum cluster role start` or \
                        `sanctum cluster role stop`";
             return Err(senseless(name, why));

@@ -119,6 +119,12 @@ impl State {
 
     fn remove_role(&mut self, at: Millis, name: &str) -> Result<(), Refusal> {
         check::not_core(name)?;
+        if let Some(pool) = self.pool_on(name).filter(|_| self.is_pool_server(name)) {
+            return Err(Refusal::Needed {
+                name: name.to_owned(),
+                by: format!("pool {pool}: use `sanctum cluster pool remove {pool}`"),
+            });
+        }
         let standing = self.standing(name)?;
         if standing.at.is_some() {
             let noun = standing.role.machine().map_or("cluster role", |_| "vm");
@@ -150,6 +156,15 @@ impl State {
     }
 
     pub(super) fn wish_role(&mut self, at: Millis, name: &str, wish: Wish) -> Result<(), Refusal> {
+        let keeps_running = |(_, user): &(&String, &Standing)| user.role.wish == Wish::Online;
+        if wish == Wish::Offline
+            && let Some((user, _)) = self.pool_users(name).find(keeps_running)
+        {
+            return Err(Refusal::Needed {
+                name: name.to_owned(),
+                by: format!("cannot stop {name}: {user} has a disk in its pool. Stop {user} first"),
+            });
+        }
         let in_maintenance = self.in_maintenance(name);
         let standing = self.standing(name)?;
         standing.role.wish = wish;
@@ -416,7 +431,8 @@ impl State {
                 .get(*name)
                 .is_some_and(|one| matches!(one.kind, Kind::Disk { .. }))
         };
-        if !failed.is_empty() && (name == CORE || failed.iter().all(is_disk)) {
+        let is_essential = name == CORE || standing.role.pool_address().is_some();
+        if !failed.is_empty() && (is_essential || failed.iter().all(is_disk)) {
             let (misses, last) = standing.misses;
             let since = at.saturating_sub(last);
             let before = if since < limits::DISK_ROW { misses } else { 0 };

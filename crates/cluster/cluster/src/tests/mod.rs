@@ -1,5 +1,6 @@
 //! State, planner and agents together.
 
+mod array_pools;
 mod devices;
 mod endings;
 mod follows;

@@ -42,13 +42,22 @@ pub(super) async fn look(
     source: &Source,
 ) -> Result<Vec<TargetSeen>, Trouble> {
     let account = source.account.as_ref();
-    let discovery = Discovery {
+    let mut discovery = Discovery {
         portal: source.portal,
         initiator_name: name.to_owned(),
         isid: Isid::from_seed(b"validation"),
         chap: account.map(chap),
     };
-    let found = initiator.discover(&discovery).await;
+    let mut found = initiator.discover(&discovery).await;
+    // Many arrays know a target's account only for that target, and need none for discovery.
+    if found.is_err()
+        && discovery
+            .chap
+            .take()
+            .is_some_and(|chap| chap.mutual.is_none())
+    {
+        found = initiator.discover(&discovery).await.or(found);
+    }
     let mut targets: BTreeMap<String, Vec<SocketAddr>> = BTreeMap::new();
     for target in found.map_err(Trouble::failed)? {
         let portals = target.portals.iter().map(|portal| portal.address);

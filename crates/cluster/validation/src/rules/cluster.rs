@@ -17,7 +17,7 @@ use crate::facts::HostFacts;
 
 /// The description, key fingerprint and addresses of each SAN or witness that the cluster cannot do without.
 fn dependencies(evidence: &Evidence) -> Vec<(String, &str, BTreeSet<IpAddr>)> {
-    let mut helpers = Vec::new();
+    let mut helpers = Vec::<(_, _, BTreeSet<_>)>::new();
     let disks = || {
         evidence
             .cluster
@@ -66,6 +66,12 @@ fn dependencies(evidence: &Evidence) -> Vec<(String, &str, BTreeSet<IpAddr>)> {
             "",
             portals.collect(),
         ));
+    }
+    // A pool on an array runs on a node, but fails over.
+    for standing in evidence.cluster.iter().flat_map(|it| it.roles.values()) {
+        if let Some(address) = standing.role.pool_address() {
+            helpers.retain(|(.., addresses)| !addresses.contains(&address));
+        }
     }
     helpers
 }

@@ -386,7 +386,7 @@ operations! {
     /// Set the witness
     set_witness() body(Admit) -> ProcessReport = action(Post, "/cluster/witness");
     /// Set a LUN as the witness
-    set_disk_witness() body(crate::cluster::NewDiskWitness) -> ProcessReport = action(Post, "/cluster/witness/disk");
+    set_disk_witness() body(crate::cluster::ArrayLun) -> ProcessReport = action(Post, "/cluster/witness/disk");
     /// Remove the witness
     remove_witness() -> ProcessReport = action(Delete, "/cluster/witness");
     /// Change a cluster network

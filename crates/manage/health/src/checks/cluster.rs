@@ -315,7 +315,10 @@ impl Cluster<'_> {
             let host = &self.state.service(name)?.host;
             let check = HealthCheck::new(Warning, "host-unmanaged", name, format!("the site cannot manage {name}"))
                 .cause("the service has left the site, or it does not know the nodes of a restored cluster")
-                .remedy(format!("run `sanctum site prepare` on {host}, then `sanctum site add` with the new token"));
+                .remedy(match self.state.is_pool_server(name) {
+                    true => "repeat `sanctum site add-pool` with the pool's LUN and address".to_owned(),
+                    false => format!("run `sanctum site prepare` on {host}, then `sanctum site add` with the new token"),
+                });
             (peer.error.is_none() && peer.report.clock > 0 && !peer.report.managed).then_some(check)
         })
     }

@@ -10,6 +10,7 @@ use api::view::ServiceRole;
 use api::{Client, ClientError, Code, Problem, Result, problem};
 use cluster_ops::members::look;
 use cluster_ops::site::{node_of, services};
+use node::node::Node;
 
 use crate::{HostOps, limits};
 
@@ -80,14 +81,7 @@ pub async fn tokens(ops: &HostOps) -> Result<Vec<String>> {
                     .collect();
                 client.set_listen(&Listen { addresses }).await?;
             }
-            let token = client
-                .make_token(&NewToken {
-                    purpose: TokenPurpose::Site,
-                })
-                .await?
-                .token;
-            client.wait_until_listening().await?;
-            Ok(token)
+            site_token(&client).await
         };
         let token = token.await.map_err(|error: ClientError| {
             Problem::new(
@@ -96,9 +90,30 @@ pub async fn tokens(ops: &HostOps) -> Result<Vec<String>> {
             )
             .next(format!("check `systemctl status sanctum-{}`", role.name()))
         })?;
-        tokens.push(token.expose().to_owned());
+        tokens.push(token);
     }
     Ok(tokens)
+}
+
+async fn site_token(client: &Client) -> Result<String, ClientError> {
+    let purpose = TokenPurpose::Site;
+    let token = client.make_token(&NewToken { purpose }).await?.token;
+    client.wait_until_listening().await?;
+    Ok(token.expose().to_owned())
+}
+
+/// A site token of the SAN that a role runs on this node.
+#[boxed::future]
+pub async fn pool_server_token(node: &Node, role: &str) -> Result<String> {
+    if !look(node, |state| state.is_pool_server(role)) {
+        return Err(problem!(NotFound, "role {role} serves no pool"));
+    }
+    let socket = node.pool_server_directory(role).join(api::SOCKET_NAME);
+    let token = async { site_token(&Client::new(socket)?).await };
+    token.await.map_err(|error| {
+        problem!(Refused, "cannot use the service of {role}: {error}")
+            .next(format!("see `sanctum cluster role show {role}`"))
+    })
 }
 
 /// Gives a new or empty directory to the user of this host's SAN.
@@ -117,7 +132,13 @@ pub async fn give_directory(ops: &HostOps, path: PathBuf) -> Result<()> {
 }
 
 fn give(path: &Path, owner: (u32, u32)) -> Result<()> {
-    doctor::ownership::give_directory(path, owner).map_err(|error| {
+    let is_nfs = crate::nfs::check(path)?;
+    let given = doctor::ownership::give_directory(path, owner);
+    // An NFS server that maps all users to one refuses this, but may let the SAN write.
+    if is_nfs {
+        return Ok(());
+    }
+    given.map_err(|error| {
         problem!(Refused, "cannot use {} for a pool: {error}", path.display())
             .next("choose a new or empty directory, such as /srv/pool")
     })

@@ -1,6 +1,8 @@
 //! Gives all pools of a site a backup repository.
 
+use api::Problem;
 use api::backup::Location;
+use api::host_setup::{MountSource, NewMount};
 use api::site::NewSiteRepository;
 use cluster_ops::members::look;
 use cluster_ops::site::{ADD_ADVICE, Service, node_of, services, unmanaged_sans};
@@ -34,7 +36,9 @@ pub async fn add(
     progress: &mut Progress,
 ) -> Result<(), Error> {
     let node = node_of(ops.cluster())?;
-    let sans = pool_sans(&node);
+    let is_floating = |san: &Service| look(&node, |state| state.is_pool_server(&san.name));
+    let mut sans = pool_sans(&node);
+    sans.sort_by_key(is_floating);
     let mut unmanaged = look(&node, unmanaged_sans);
     unmanaged.retain(|san| look(&node, |state| state.pool_on(san).is_some()));
     for san in &unmanaged {
@@ -60,20 +64,17 @@ pub async fn add(
     };
     for san in sans {
         let work = async {
-            let added = san
-                .call_within(
-                    &node,
-                    peer_api::REPOSITORY,
-                    &request,
-                    limits::REPOSITORY_TIME,
-                )
-                .await?;
-            added.map(|()| String::new()).map_err(|problem| {
-                StepError::new(
-                    [&[problem.what], &problem.details[..]].concat().join(": "),
-                    problem.next_step,
-                )
-            })
+            let mut request = request.clone();
+            if is_floating(&san) {
+                mount_on_all_nodes(&node, &mut request.new).await?;
+            }
+            let added = san.call_within(
+                &node,
+                peer_api::REPOSITORY,
+                &request,
+                limits::REPOSITORY_TIME,
+            );
+            added.await?.map(|()| String::new()).map_err(failed)
         };
         let what = format!(
             "add repository {} on {}",
@@ -87,4 +88,39 @@ pub async fn add(
         }
     }
     Ok(())
+}
+
+fn failed(problem: Problem) -> StepError {
+    let reason = [&[problem.what], &problem.details[..]].concat().join(": ");
+    StepError::new(reason, problem.next_step)
+}
+
+/// A pool on an array must find its repository on every node. Replaces the share by its mount point.
+async fn mount_on_all_nodes(node: &Node, new: &mut NewSiteRepository) -> Result<(), StepError> {
+    let settings = &mut new.repository.settings;
+    let Some(share) = new.share.take() else {
+        return match settings.destination() {
+            Location::Directory(_) => Err(StepError::new(
+                "the pool moves between nodes, so a directory of one node cannot hold its backups",
+                "use `--share`, S3 or a REST server",
+            )),
+            _ => Ok(()),
+        };
+    };
+    let mount = NewMount {
+        name: settings.name.clone(),
+        source: MountSource::Share(share),
+    };
+    for host in look(node, services).into_iter().filter(Service::is_node) {
+        let mounted = host.call_within(node, peer_api::MOUNT, &mount, limits::REPOSITORY_TIME);
+        let on_host = |problem: Problem| failed(problem.context(&host.name));
+        settings.location = location_in(&mounted.await?.map_err(on_host)?.path);
+    }
+    Ok(())
+}
+
+/// The location of the site's repository in a mounted share.
+#[must_use]
+pub fn location_in(mount_point: &std::path::Path) -> String {
+    mount_point.join("sanctum").display().to_string()
 }

@@ -9,7 +9,7 @@ use node::node::{initiator_prefix, machine_names};
 use san_config::limits::{NAME_BYTES_MAX, POOL_DELETED_MAX};
 use san_config::pool::{Pool, Volume};
 use san_config::{
-    AccessRule, Action, Backing, ChapAccount, Config, Device, Lun, LunMapping, Target,
+    AccessRule, Action, Backing, CacheMode, ChapAccount, Config, Device, Lun, LunMapping, Target,
 };
 use settings::Document;
 
@@ -81,6 +81,10 @@ pub(super) fn add(
     // A guest can write data that looks like the header of another image format.
     config.devices.push(Device {
         force_raw: !backing.is_rbd(),
+        cache: match pool.write_through {
+            true => CacheMode::WriteThrough,
+            false => CacheMode::None,
+        },
         ..Device::new(&device, backing)
     });
     pool.volumes.push(Volume {

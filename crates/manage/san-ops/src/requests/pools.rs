@@ -45,6 +45,15 @@ fn check_repositories(admin: &Admin, names: &[String]) -> Result<()> {
 /// Creates a storage pool.
 #[boxed::future]
 pub async fn add(ops: SanOps, by: By, new: NewPool) -> Result<Applied> {
+    create(ops, by, new, false).await
+}
+
+pub(crate) async fn create(
+    ops: SanOps,
+    by: By,
+    new: NewPool,
+    write_through: bool,
+) -> Result<Applied> {
     ops.expected(&by)?;
     check_repositories(&ops, &new.repositories)?;
     let what = format!("create pool {}", new.name);
@@ -54,6 +63,7 @@ pub async fn add(ops: SanOps, by: By, new: NewPool) -> Result<Applied> {
         path: new.path,
         ceph_pool: new.ceph_pool,
         quota: new.quota,
+        write_through,
         repositories: new.repositories,
         ..Pool::default()
     };
@@ -86,9 +96,12 @@ fn prepare_directory(admin: &Admin, directory: &Path, id: String) -> Result<Stri
             return Err(problem!(Refused, "cannot create a pool in {shown}: it is inside the service's data directory")
                 .next(format!("choose a directory outside it, or below {}", images.display())));
         }
+        let is_nfs = host_ops::nfs::check(&directory)?;
         initialize(&directory, &id).map_err(|error| {
-            problem!(Refused, "cannot create a pool in {shown}: {error}")
-                .next(format!("give the directory to the service's user, for example with `install -d -o sanctum-san -m 700 {shown}`"))
+            problem!(Refused, "cannot create a pool in {shown}: {error}").next(match is_nfs {
+                true => host_ops::nfs::SQUASH_ADVICE.to_owned(),
+                false => format!("give the directory to the service's user, for example with `install -d -o sanctum-san -m 700 {shown}`"),
+            })
         })
     })?
 }

@@ -3,16 +3,18 @@
 use api::cluster::{ProcessReport, Removal};
 use api::request::EventQuery;
 use api::site::{
-    HostEvents, NewSite, NewSiteHosts, NewSitePool, NewSiteRepository, SiteBackupSettings, SiteView,
+    HostEvents, NewArrayPool, NewSite, NewSiteHosts, NewSitePool, NewSiteRepository,
+    SiteBackupSettings, SiteView,
 };
 use api::task::{ObjectType, TaskKind};
 use api::{Result, Secret, problem};
 use changes::By;
 use cluster_ops::lifecycle::NewCluster;
-use cluster_ops::site_changes;
+use cluster_ops::{array_pool, site_changes};
 use host_ops::site::{backup, repository};
 use node::site::SitePool;
 
+use super::cluster::workflows::array::{self, ForeignLun};
 use super::cluster::workflows::{change, run};
 use crate::{App, Routes};
 
@@ -24,6 +26,7 @@ pub(super) fn routes() -> Routes {
         .on(op::add_site_hosts(), add)
         .on(op::remove_site_host(), remove)
         .on(op::add_site_pool(), add_pool)
+        .on(op::add_array_pool(), add_array_pool)
         .on(op::site_events(), events)
         .on(op::leave_site(), leave)
         .on(op::add_site_repository(), add_repository)
@@ -71,6 +74,7 @@ async fn create(app: App, by: By, new: NewSite) -> Result<ProcessReport> {
         name: site_changes::FIRST_POOL.to_owned(),
         path,
         user: by.caller.name.clone(),
+        write_through: false,
     });
     let task = by.task(
         TaskKind::Create,
@@ -147,6 +151,7 @@ async fn add_pool(app: App, by: By, new: NewSitePool) -> Result<ProcessReport> {
         name: name.clone(),
         path,
         user: by.caller.name.clone(),
+        write_through: false,
     };
     run(
         &app,
@@ -157,6 +162,28 @@ async fn add_pool(app: App, by: By, new: NewSitePool) -> Result<ProcessReport> {
             Ok((progress, name.clone(), format!("created pool {name}")))
         },
     )
+    .await
+}
+
+async fn add_array_pool(app: App, by: By, new: NewArrayPool) -> Result<ProcessReport> {
+    let (app, name, lun) = (&app, &new.name, array::address(&new.disk)?);
+    let pool = array_pool::NewPool {
+        name,
+        address: &new.address,
+        lun,
+        user: &by.caller.name,
+    };
+    let task = change(app, &by, &format!("create pool {name}"));
+    run(app, &by, task, |mut progress| async move {
+        let node = &app.cluster().needed()?;
+        let array = ForeignLun { app, node, lun };
+        array_pool::add(app.cluster(), pool, &array, &mut progress).await?;
+        Ok((
+            progress,
+            name.clone(),
+            format!("created pool {name} on {lun}"),
+        ))
+    })
     .await
 }
 

@@ -8,7 +8,6 @@ use axum::middleware::from_fn;
 use changes::By;
 use cluster::Command;
 use cluster::model::Kind;
-use cluster_ops::members::look;
 use vm_ops::requests::{backups, devices, disks, images, inventory, lifecycle};
 
 use super::cluster::{act, workflows};
@@ -137,9 +136,8 @@ async fn add(app: App, by: By, new: NewClusterPool) -> Result<ProcessReport> {
 }
 
 async fn remove(app: App, pool: String, by: By) -> Result<ClusterView> {
-    let command = look(&app.node()?, |state| {
-        cluster_ops::pools::removal(state, &pool)
-    });
+    let removal = cluster_ops::pools::prepare_removal(&app.node()?, &pool).await;
+    let command = removal.map_err(crate::cluster_problem)?;
     act(&app, &by, command, &pool, &format!("removed pool {pool}")).await
 }
 

@@ -16,6 +16,9 @@ fn storage_routes() -> Routes {
         .on(storage_ops::REPORT, |call, _| async move {
             Ok(call.app.storage.clone().report().await)
         })
+        .on(::peer_api::MOUNT, |call, new| async move {
+            Ok(host_ops::host_setup::ask(&call.app, move |agent| agent.mount(new)).await)
+        })
         .on(storage_ops::PATHS, |call, _| async move {
             Ok(call.app.storage.paths())
         })
@@ -40,6 +43,9 @@ pub(super) fn routes() -> Routes {
             let app = call.app.clone();
             call.once(Box::pin(async move { local::tokens(&app).await }))
                 .await?
+        })
+        .on(route::SITE_POOL_SERVER, |call, role| async move {
+            local::pool_server_token(&call.node()?, &role).await
         })
         .on(route::SITE_WITNESS, |call, ()| async move {
             token(&call.app, Purpose::Witness)

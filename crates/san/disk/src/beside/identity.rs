@@ -40,11 +40,32 @@ impl ProcessIdentity {
     }
 }
 
+static OWN_BOOT: OnceLock<String> = OnceLock::new();
+
+/// Declares that the images are on a cluster disk, whose file system can lose its cache while the host keeps running. The
+/// process then counts as a boot of its own. Call this first.
+///
+/// # Errors
+/// [`BesideError::System`].
+pub fn set_on_cluster_disk() -> Result<(), BesideError> {
+    let _ = OWN_BOOT.set(format!("{:032x}", u128::from_be_bytes(random()?)));
+    Ok(())
+}
+
+/// See [`set_on_cluster_disk`].
+#[must_use]
+pub fn is_on_cluster_disk() -> bool {
+    OWN_BOOT.get().is_some()
+}
+
 /// The kernel's identity of this boot of the host.
 ///
 /// # Errors
 /// [`BesideError::System`] where /proc is not there.
 pub fn boot_id() -> Result<String, BesideError> {
+    if let Some(own) = OWN_BOOT.get() {
+        return Ok(own.clone());
+    }
     fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .map(|text| text.trim().to_owned())
         .map_err(|source| BesideError::System {

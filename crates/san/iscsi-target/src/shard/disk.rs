@@ -462,8 +462,14 @@ const fn bytes_of(blocks: u32, block: u32) -> usize {
 }
 
 /// Disk errors in SCSI's words; what SCSI makes of them is `scsi`'s table.
-const fn fault_of(error: DiskError, block: u64) -> Fault {
+fn fault_of(error: DiskError, block: u64) -> Fault {
     match error {
+        // The cluster disk is probably fenced. The initiator repeats the command until the next owner runs it.
+        DiskError::Medium { .. } | DiskError::Gone | DiskError::Io { .. }
+            if disk::beside::is_on_cluster_disk() =>
+        {
+            Fault::Busy
+        }
         DiskError::OutOfRange => Fault::OutOfRange,
         DiskError::ReadOnly => Fault::ReadOnly,
         DiskError::NoSpace => Fault::NoSpace,

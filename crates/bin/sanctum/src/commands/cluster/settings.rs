@@ -116,6 +116,8 @@ pub(super) async fn show(context: &Context) -> Result<(), Failure> {
     });
     let mut fields = fields(&view);
     fields.extend(view.dns.as_ref().map(|_| ("DNS status", dns_status(&view))));
+    let initiators = view.nodes.iter().filter_map(|node| node.initiator.clone());
+    fields.extend(initiators.map(|name| ("initiator name", name)));
     context.output.one(&settings, fields)
 }
 

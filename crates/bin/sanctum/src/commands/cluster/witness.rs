@@ -1,18 +1,15 @@
 //! `sanctum cluster witness`.
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
-
 use api::Secret;
-use api::cluster::{Admit, NewDiskWitness, ProcessReport};
+use api::cluster::{Admit, ProcessReport};
 use clap::{Args, Subcommand};
 
+use super::array::LunOptions;
 use super::process;
 use crate::cli::Context;
 use crate::commands::host::{self, Purpose};
-use crate::commands::portal;
 use crate::failure::Failure;
-use crate::{progress, prompt};
+use crate::progress;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -34,18 +31,8 @@ pub(crate) struct Set {
     /// Use a blank LUN of at least 2 GB of this target instead of a host
     #[arg(long, value_name = "IQN", requires = "portals")]
     disk: Option<String>,
-    /// LUN number
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    lun: u16,
-    /// Portal of the target; repeat for multipath
-    #[arg(long = "portal", value_name = "ADDRESS", value_parser = portal::address)]
-    portals: Vec<SocketAddr>,
-    /// CHAP user name of the nodes; prompts for the secret unless --chap-secret-file is given
-    #[arg(long, value_name = "USER")]
-    chap_user: Option<String>,
-    /// Read the CHAP secret from the first line of this file; `-` is standard input
-    #[arg(long, value_name = "FILE", requires = "chap_user")]
-    chap_secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    lun: LunOptions,
 }
 
 impl Command {
@@ -69,16 +56,7 @@ impl Set {
             let token = host::token_or_host(context, token, Purpose::Witness).await?;
             return progress::waiting(doing, client.set_witness(&Admit { token })).await;
         }
-        let chap_secret = self.chap_user.as_deref().map(|user| {
-            prompt::chap_secret(user, self.chap_secret_file.as_deref(), "--chap-secret-file")
-        });
-        let new = NewDiskWitness {
-            target: self.disk.unwrap_or_default(),
-            lun: self.lun,
-            portals: self.portals,
-            chap_secret: chap_secret.transpose()?,
-            chap_user: self.chap_user,
-        };
+        let new = self.lun.of(self.disk.unwrap_or_default())?;
         progress::waiting(doing, client.set_disk_witness(&new)).await
     }
 }

@@ -4,8 +4,8 @@ use super::{Delete, Operation, Operator, Post, Put, action, get, operations};
 use crate::cluster::{ProcessReport, Removal};
 use crate::request::EventQuery;
 use crate::site::{
-    HostEvents, NewSite, NewSiteHosts, NewSitePool, NewSiteRepository, SiteBackupSettings,
-    SiteBackupView, SiteView,
+    HostEvents, NewArrayPool, NewSite, NewSiteHosts, NewSitePool, NewSiteRepository,
+    SiteBackupSettings, SiteBackupView, SiteView,
 };
 use crate::task::Task;
 
@@ -20,6 +20,8 @@ operations! {
     remove_site_host(host: &str) query(Removal) -> ProcessReport = action(Delete, "/site/hosts/{host}");
     /// Create a pool on a SAN of the site, and add it to the cluster
     add_site_pool() body(NewSitePool) -> ProcessReport = action(Post, "/site/pools");
+    /// Create a pool on a LUN of another vendor's array, and add it to the cluster
+    add_array_pool() body(NewArrayPool) -> ProcessReport = action(Post, "/site/array-pools");
     /// Add a backup repository to the SANs of the site's pools, and grant it to these pools
     add_site_repository() body(NewSiteRepository) -> ProcessReport = action(Post, "/site/repositories");
     /// Show the schedule of the site's configuration backups

@@ -1,21 +1,18 @@
 //! Operations that span several hosts. Each runs a workflow of `cluster_ops` and answers with its report.
 
-mod array;
+pub(crate) mod array;
 #[cfg(test)]
 mod tests;
 
-use api::cluster::{
-    Admit, ForceQuorum, NewCluster, NewDisk, NewDiskWitness, ProcessReport, Removal,
-};
+use api::cluster::{Admit, ArrayLun, ForceQuorum, NewCluster, NewDisk, ProcessReport, Removal};
 use api::creation::CreationShown;
 use api::task::{ObjectType, TaskKind};
 use api::{Result, Secret, problem};
 use changes::By;
 use cluster::model::DiskWitness;
-use cluster_ops::disk_witness::{self, Array};
-use cluster_ops::disks::LunAddress;
+use cluster_ops::disks::{Array, LunAddress};
 use cluster_ops::outcome::Goal;
-use cluster_ops::{Progress, disks, lifecycle, nodes, witness};
+use cluster_ops::{Progress, disk_witness, disks, lifecycle, nodes, witness};
 use host_ops::creation::step_view;
 use tasks::NewTask;
 
@@ -190,21 +187,8 @@ async fn set_witness(app: App, by: By, Admit { token }: Admit) -> Result<Process
     .await
 }
 
-async fn set_disk_witness(app: App, by: By, new: NewDiskWitness) -> Result<ProcessReport> {
-    let secret = new.chap_secret.as_ref().map(Secret::expose);
-    if new.portals.is_empty() || new.chap_user.is_some() != secret.is_some() {
-        return Err(
-            problem!(InvalidRequest, "the witness disk is not fully specified").next(
-                "give at least one portal, and both or neither of the CHAP user name and secret",
-            ),
-        );
-    }
-    let lun = LunAddress {
-        target: user_text::trim(&new.target),
-        lun: new.lun,
-        portals: &new.portals,
-        chap: new.chap_user.as_deref().zip(secret),
-    };
+async fn set_disk_witness(app: App, by: By, new: ArrayLun) -> Result<ProcessReport> {
+    let lun = array::address(&new)?;
     let (app, task) = (&app, change(&app, &by, "set the witness"));
     run(app, &by, task, |mut progress| async move {
         let node = &app.cluster().needed()?;

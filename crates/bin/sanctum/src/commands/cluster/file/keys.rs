@@ -83,6 +83,7 @@ pub(super) const TYPES: &[(&str, &[&str])] = &[
     ("share", &["name", "path", "users"]),
     ("name", &["name", "on", "server", "key"]),
     ("machine", &["machine"]),
+    ("pool-server", &["directory", "address"]),
 ];
 
 /// The resource names that `vm create` gives to a VM and to its EFI, state and TPM disks.

@@ -1,22 +1,39 @@
 //! Identifies and tests a LUN of a third-party array.
 
-use api::Problem;
+use api::cluster::ArrayLun;
+use api::{Problem, Secret, problem};
 use attach::Proven;
 use attach::wanted::Secrets;
 use boxed::BoxFuture;
 use cluster_ops::StepError;
-use cluster_ops::disk_witness::Array;
-use cluster_ops::disks::LunAddress;
+use cluster_ops::disks::{Array, LunAddress};
 use node::node::{Node, initiator_prefix};
 use services::attachments::find_trouble;
 use validation::Fencing;
 
 use crate::App;
 
-pub(super) struct ForeignLun<'a> {
-    pub(super) app: &'a App,
-    pub(super) node: &'a Node,
-    pub(super) lun: LunAddress<'a>,
+pub(crate) struct ForeignLun<'a> {
+    pub(crate) app: &'a App,
+    pub(crate) node: &'a Node,
+    pub(crate) lun: LunAddress<'a>,
+}
+
+pub(crate) fn address(lun: &ArrayLun) -> api::Result<LunAddress<'_>> {
+    let secret = lun.chap_secret.as_ref().map(Secret::expose);
+    if lun.portals.is_empty() || lun.chap_user.is_some() != secret.is_some() {
+        return Err(
+            problem!(InvalidRequest, "the LUN is not fully specified").next(
+                "give at least one portal, and both or neither of the CHAP user name and secret",
+            ),
+        );
+    }
+    Ok(LunAddress {
+        target: user_text::trim(&lun.target),
+        lun: lun.lun,
+        portals: &lun.portals,
+        chap: lun.chap_user.as_deref().zip(secret),
+    })
 }
 
 fn failed(problem: Problem) -> StepError {

@@ -1,0 +1,92 @@
+"""A pool on a SAN host's mount of Linux's own NFS server."""
+
+from cluster.clustered import ask, form, sanctum, status
+from cluster.guests import BRIDGE, boot_sector, owner
+from cluster.scene import told
+from cluster.site import site
+from harness import wait
+from harness.model import MIB
+from harness.runner import case
+from vms.nfs import ALL_SQUASH, ROOT_SQUASH, nas_and_san
+from vms.site import pool_disks
+
+HANG = 180
+CREATE = ("pool", "create", "main", "--path", "/mnt/pool")
+
+
+def until(what, condition):
+    return wait.until(what, condition, HANG, 0.5)
+
+
+def refuses_unsafe_mounts(nas, san):
+    def refusal():
+        return san.run(f"! {san.line(*CREATE)}")
+
+    for options, reason in (("vers=4.2,soft", "`soft`"), ("vers=4.0", "`vers=4.0`")):
+        san.mount(options)
+        assert reason in refusal()
+    nas.export(ROOT_SQUASH)
+    san.mount()
+    assert "squashes root" in refusal()
+    nas.export(ALL_SQUASH)
+    san.mount()
+    parameter = "/sys/module/nfs/parameters/recover_lost_locks"
+    san.run(f"echo 1 >{parameter}")
+    assert "recover_lost_locks" in refusal()
+    san.run(f"echo 0 >{parameter}")
+    assert (nas.run("ls -A /mnt/export").strip(), san.ask("pool", "list")) == ("", [])
+
+
+def failing(san):
+    return {check["name"] for check in san.ask("health")["checks"] if not check["name"].startswith("file-system")}
+
+
+@case(seconds=900)
+def test_a_vm_migrates_and_outlasts_the_server(context):
+    with site(context, bridge=BRIDGE) as place, nas_and_san(context, place) as (nas, san), told(context, place):
+        refuses_unsafe_mounts(nas, san)
+        san.run(san.line(*CREATE))
+        san.mount("vers=4.2,soft")
+        until("health reports the options", lambda: "pool-unsafe" in failing(san))
+        san.mount()
+        place.start_nodes()
+        form(place, "relaxed", witness=False)
+        node = place.nodes[0]
+        sanctum(node, "cluster", "pool", "add", "main", "--san", san.ask("host", "token", "--for", "pool")["token"])
+        (node.srv / "counter.raw").write_bytes(boot_sector().ljust(MIB, b"\0"))
+        until("the nodes report QEMU", lambda: all("machines" in one for one in status(node)["nodes"]))
+        sanctum(node, "vm", "import", "vm", "/srv/counter.raw", "--memory=64M", "--cpus=1", "--bios", "--start", seconds=HANG)
+        image = f"/mnt/export/pool/{pool_disks(node)['vm-disk0']['id']}.img"
+
+        def look():
+            """The counter and the number of boots, on the NAS."""
+            return [int(word) for word in nas.run(f"busybox od -An -tu4 -j512 -N8 {image}").split()]
+
+        def goes_on():
+            wanted = look()[0] + 10
+            until("the guest counts on", lambda: look()[0] >= wanted)
+            assert look()[1] == 1
+
+        goes_on()
+        before = owner(place, "vm")
+        sanctum(node, "vm", "migrate", "vm", seconds=HANG)
+        assert owner(place, "vm") is not before
+        sanctum(node, "vm", "snapshot", "vm", "first", "--yes", seconds=HANG)
+        goes_on()
+
+        # The guest writes a number only after the previous one was acknowledged.
+        acknowledged = look()[0] - 1
+        nas.power_off()
+        until("health reports the pool", lambda: "pool-unavailable" in failing(san))
+        san.run(san.line("lun", "create", "local", "--size", "8M", "--network", "127.0.0.0/8"))
+        san.run(san.line("snapshot", "create", "local", "while-hung", "--yes"))
+        assert "error" in ask(node, "cluster", "pool", "show", "main", seconds=HANG)
+        nas.power_on()
+        assert look()[0] >= acknowledged
+        goes_on()
+        until("health is clear", lambda: "pool-unavailable" not in failing(san))
+        sanctum(node, "vm", "stop", "vm", "--force", seconds=HANG)
+        sanctum(node, "vm", "rollback", "vm", "first", "--yes", seconds=HANG)
+        assert look()[0] < acknowledged
+        sanctum(node, "vm", "delete", "vm", "--delete-disks", "--yes", seconds=HANG)
+        until("the images are deleted", lambda: nas.run("ls /mnt/export/pool").strip() == "")
