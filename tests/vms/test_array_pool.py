@@ -123,6 +123,7 @@ def test_long_a_restored_cluster_finds_its_pool(context):
         sanctum(node, "vm", "start", "vm", seconds=HANG)
         assert vm.goes_on(node) == 2
         sanctum(node, "vm", "snapshot", "vm", "restored", "--yes")
+        sanctum(node, "vm", "stop", "vm", "--force")
         assert "keeps its disks" in sanctum(node, "cluster", "destroy", "--force", "--yes", seconds=HANG)
 
 
@@ -137,7 +138,9 @@ def test_a_refused_or_failed_creation_destroys_nothing(context):
             before = digest(served, lun)
             assert lun.upper() in refused(node, *creation(served, lun))
             assert digest(served, lun) == before
-        assert "not an IP address in a network" in refused(node, *creation(served, address="192.0.2.1"))
+        for address in ("192.0.2.1", "10.88.3.255", "10.88.3.0", "pool"):
+            assert "not a host address" in refused(node, *creation(served, address=address))
+        assert "10.88.3.99:3260 does not answer" in refused(node, *creation(served), "--portal=10.88.3.99")
         assert "has it" in refused(node, *creation(served, address=served.addresses[0]))
         assert "cannot fence a node" in refused(node, "site", "add-pool", "nas", "--share=nas:/vms", "--address=10.0.2.60")
         assert status(node)["disks"] == []
@@ -161,7 +164,7 @@ def test_a_refused_or_failed_creation_destroys_nothing(context):
         assert {finding["verdict"] for finding in report["findings"]} == {"ok"}
 
         sanctum(node, "cluster", "disk", "delete", "data", "--yes")
-        sanctum(node, "cluster", "pool", "remove", "main")
+        assert "delete its LUN" in sanctum(node, "cluster", "pool", "remove", "main")
         assert ([it["name"] for it in peek(node)["roles"]], peek(node)["disks"]) == (["cluster"], [])
         assert [it["role"] for it in ask(node, "site", "status")["services"]] == ["node", "node"]
         assert "XFS" in refused(node, *creation(served)).upper()

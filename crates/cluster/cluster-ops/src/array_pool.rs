@@ -19,7 +19,7 @@ use crate::disks::{Array, LunAddress, leftovers, secret_name};
 use crate::members::{contact, look};
 use crate::site::{Service, node_of, services};
 use crate::site_changes::{BACKUP_ADVICE, create_pool};
-use crate::{ClusterHost, Error, Progress, StepError, limits, networks};
+use crate::{ClusterHost, Error, Progress, StepError, limits, networks, pools};
 
 /// A pool to create.
 #[derive(Clone, Copy, Debug)]
@@ -91,10 +91,13 @@ fn address_in(state: &State, text: &str) -> Result<IpNet, Error> {
             .networks
             .iter()
             .find(|it| it.subnet.contains(&address))?;
-        IpNet::new(address, network.subnet.prefix_len()).ok()
+        let ends = [network.subnet.network(), network.subnet.broadcast()];
+        IpNet::new(address, network.subnet.prefix_len())
+            .ok()
+            .filter(|_| !ends.contains(&address))
     });
     net.ok_or_else(|| {
-        let what = format!("{text:?} is not an IP address in a network of the nodes");
+        let what = format!("{text:?} is not a host address in a network of the nodes");
         let advice = "give a free address in a storage network; see `sanctum cluster network list`";
         Error::Site(what, advice)
     })
@@ -241,8 +244,22 @@ async fn wait_until_running(node: &Node, server: &str) -> Result<Service, StepEr
     result.map_err(|why| StepError::new(why, format!("see `sanctum cluster role show {server}`")))
 }
 
+/// Returns the command that completes the removal of any pool. The role of a pool on an array is stopped first.
+#[boxed::future]
+pub async fn prepare_removal(node: &Node, name: &str) -> Result<Command, Error> {
+    let server = server_name(name);
+    let is_on_array = |state: &State| {
+        let pool = state.pools.get(name);
+        state.is_pool_server(&server) && pool.is_none_or(|it| it.sans.contains(&server))
+    };
+    match look(node, is_on_array) {
+        true => stop(node, name).await,
+        false => Ok(look(node, |state| pools::removal(state, name))),
+    }
+}
+
 /// Removes a pool without disks, and stops its role. Returns the command that removes the role and its disk. The LUN keeps its content.
-pub(crate) async fn stop(node: &Node, pool: &str) -> Result<Command, Error> {
+async fn stop(node: &Node, pool: &str) -> Result<Command, Error> {
     let name = server_name(pool);
     let commands = look(node, |state| {
         let is_added = state.pool_on(&name).is_some();

@@ -3,10 +3,9 @@
 use cluster::pool::PoolCommand;
 use cluster::{Command, State};
 use node::admit;
-use node::node::Node;
 use node::trust::Purpose;
 
-use crate::members::{contact, look};
+use crate::members::contact;
 use crate::outcome::Part;
 use crate::{ClusterHost, Error, Progress};
 
@@ -34,20 +33,6 @@ pub async fn add(
     // The next command may name the pool at once.
     let _ = node.member().voter().read().await;
     Ok(())
-}
-
-/// Returns the command that completes the removal of a pool. The role of a pool on an array is stopped first.
-#[boxed::future]
-pub async fn prepare_removal(node: &Node, name: &str) -> Result<Command, Error> {
-    let server = cluster::array_pool::server_name(name);
-    let is_on_array = |state: &State| {
-        let pool = state.pools.get(name);
-        state.is_pool_server(&server) && pool.is_none_or(|it| it.sans.contains(&server))
-    };
-    match look(node, is_on_array) {
-        true => crate::array_pool::stop(node, name).await,
-        false => Ok(look(node, |state| removal(state, name))),
-    }
 }
 
 /// The command that removes a pool, and the SAN entries that nothing else uses.

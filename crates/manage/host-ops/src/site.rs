@@ -24,6 +24,7 @@ pub fn view(ops: &HostOps) -> SiteView {
     look(&node, |state| {
         let describe = |service: Service| {
             let local = service.is_node() && service.name == node.name();
+            let is_floating = state.is_pool_server(&service.name);
             let pools = state
                 .pools
                 .iter()
@@ -31,6 +32,9 @@ pub fn view(ops: &HostOps) -> SiteView {
             SiteService {
                 error: match (local, service.is_down) {
                     (true, _) => None,
+                    _ if is_floating && !state.roles[&service.name].runs() => {
+                        Some(format!("role {} is not running", service.name))
+                    }
                     (false, true) => Some("the node is not up".to_owned()),
                     (false, false) => ops.health().obstacle(&service.name, service.is_node()),
                 },
@@ -38,7 +42,7 @@ pub fn view(ops: &HostOps) -> SiteView {
                 witness: state
                     .witness()
                     .is_some_and(|(name, _)| *name == service.name),
-                floating: state.is_pool_server(&service.name),
+                floating: is_floating,
                 pools: pools.map(|(name, _)| name.clone()).collect(),
                 addresses: service
                     .place

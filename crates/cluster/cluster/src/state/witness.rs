@@ -128,7 +128,10 @@ mod tests {
 
     #[test]
     fn it_votes_and_only_nodes_speak_for_it() {
-        let state = with_witness();
+        let mut state = with_witness();
+        for node in state.nodes.values_mut() {
+            node.life = crate::model::Life::Up;
+        }
         let voters = crate::voters(&state, &BTreeSet::new());
         assert!(voters.len() == 3 && voters.contains(&VOTER));
         assert!(state.hears(&state.nodes[&NodeId(2)].host, Some(VOTER)));

@@ -25,9 +25,17 @@ fn serving() -> State {
     let vm = testing::machine(&mut state, "mail", 64);
     state.disks.get_mut("mail").unwrap().gate = Some(SERVER.to_owned());
     testing::add(&mut state, "mail", vm);
-    settle(&mut state, &[]);
-    assert!(state.roles.values().all(crate::Standing::runs));
+    start(&mut state);
     state
+}
+
+/// The VM starts only once the pool has reported that it runs.
+fn start(state: &mut State) {
+    settle(state, &[]);
+    assert!(state.roles[SERVER].runs() && state.roles["mail"].at.is_none());
+    state.roles.get_mut(SERVER).unwrap().ran = Some(0);
+    settle(state, &[]);
+    assert!(state.roles["mail"].runs());
 }
 
 /// The roles that the next plan starts or stops.
@@ -59,9 +67,7 @@ fn the_pool_stops_last_and_starts_first() {
         settle(&mut state, &[]);
         assert!(state.roles.values().all(|it| it.at.is_none()));
         state.apply(2, &command(Wish::Online)).unwrap();
-        assert_eq!(planned(&state), [SERVER]);
-        settle(&mut state, &[]);
-        assert!(state.roles["mail"].runs());
+        start(&mut state);
     }
 }
 

@@ -166,7 +166,7 @@ async fn add_pool(app: App, by: By, new: NewSitePool) -> Result<ProcessReport> {
 }
 
 async fn add_array_pool(app: App, by: By, new: NewArrayPool) -> Result<ProcessReport> {
-    let (app, name, lun) = (&app, &new.name, array::address(&new.disk)?);
+    let (app, name, lun) = (&app, &new.name, array::address(&new.disk).await?);
     let pool = array_pool::NewPool {
         name,
         address: &new.address,

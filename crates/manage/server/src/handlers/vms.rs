@@ -136,7 +136,7 @@ async fn add(app: App, by: By, new: NewClusterPool) -> Result<ProcessReport> {
 }
 
 async fn remove(app: App, pool: String, by: By) -> Result<ClusterView> {
-    let removal = cluster_ops::pools::prepare_removal(&app.node()?, &pool).await;
+    let removal = cluster_ops::array_pool::prepare_removal(&app.node()?, &pool).await;
     let command = removal.map_err(crate::cluster_problem)?;
     act(&app, &by, command, &pool, &format!("removed pool {pool}")).await
 }

@@ -91,11 +91,16 @@ impl Command {
                 process::tell(context.output, &report, &format!("pool {} added", new.name))
             }
             Self::Remove { pool } => {
+                let roles = client.cluster().await?.roles.len();
                 let view = client.remove_cluster_pool(&pool).await?;
-                context.output.done(
-                    &view,
-                    &format!("pool {pool} removed\nnext: run `sanctum pool release` on its SAN"),
-                )
+                // Only a pool on an array has a role.
+                let next = match view.roles.len() < roles {
+                    true => "delete its LUN on the array",
+                    false => "run `sanctum pool release` on its SAN",
+                };
+                context
+                    .output
+                    .done(&view, &format!("pool {pool} removed\nnext: {next}"))
             }
             Self::Adopt { pool, orphan, name } => {
                 let id = orphan_id(context, &pool, &orphan).await?;

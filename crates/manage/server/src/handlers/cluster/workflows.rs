@@ -188,7 +188,7 @@ async fn set_witness(app: App, by: By, Admit { token }: Admit) -> Result<Process
 }
 
 async fn set_disk_witness(app: App, by: By, new: ArrayLun) -> Result<ProcessReport> {
-    let lun = array::address(&new)?;
+    let lun = array::address(&new).await?;
     let (app, task) = (&app, change(&app, &by, "set the witness"));
     run(app, &by, task, |mut progress| async move {
         let node = &app.cluster().needed()?;

@@ -9,6 +9,8 @@ use cluster_ops::StepError;
 use cluster_ops::disks::{Array, LunAddress};
 use node::node::{Node, initiator_prefix};
 use services::attachments::find_trouble;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 use validation::Fencing;
 
 use crate::App;
@@ -19,7 +21,8 @@ pub(crate) struct ForeignLun<'a> {
     pub(crate) lun: LunAddress<'a>,
 }
 
-pub(crate) fn address(lun: &ArrayLun) -> api::Result<LunAddress<'_>> {
+/// Refuses a portal that does not answer, because a typing error would leave the LUN with one path.
+pub(crate) async fn address(lun: &ArrayLun) -> api::Result<LunAddress<'_>> {
     let secret = lun.chap_secret.as_ref().map(Secret::expose);
     if lun.portals.is_empty() || lun.chap_user.is_some() != secret.is_some() {
         return Err(
@@ -27,6 +30,15 @@ pub(crate) fn address(lun: &ArrayLun) -> api::Result<LunAddress<'_>> {
                 "give at least one portal, and both or neither of the CHAP user name and secret",
             ),
         );
+    }
+    for portal in &lun.portals {
+        let connected = timeout(node::limits::CONNECT_TIME_MAX, TcpStream::connect(portal)).await;
+        if !matches!(connected, Ok(Ok(_))) {
+            return Err(
+                problem!(Refused, "portal {portal} does not answer this node")
+                    .next("check its address, the array and the storage network"),
+            );
+        }
     }
     Ok(LunAddress {
         target: user_text::trim(&lun.target),
@@ -98,11 +110,20 @@ impl Array for ForeignLun<'_> {
             };
             let (name, finder) = (self.node.initiator(), &self.app.initiator().finder);
             let luns = finder.luns(&name, target, portals, &proven).await;
-            let luns = luns.map_err(|error| failed(find_trouble(&error)))?;
+            let luns = luns.map_err(|error| {
+                let Problem {
+                    what, next_step, ..
+                } = find_trouble(&error);
+                StepError::new(
+                    what,
+                    format!("check the spelling of the target name, and {next_step}"),
+                )
+            })?;
+            let numbers = Vec::from_iter(luns.iter().filter_map(|found| found.number));
             let found = luns.into_iter().find(|found| found.number == Some(lun));
             found.map(|found| found.identity).ok_or_else(|| {
-                let what = format!("target {target} does not present LUN {lun} to this node");
-                StepError::new(what, self.grant_access())
+                let what = format!("target {target} does not present LUN {lun} to this node, only the LUNs {numbers:?}");
+                StepError::new(what, format!("correct `--lun`, or {}", self.grant_access()))
             })
         })
     }
