@@ -199,7 +199,6 @@ const ARRAY: Needs = Needs {
         "xfsprogs",
     ],
     build: &[],
-    ..CEPH
 };
 
 const VMS: Needs = Needs {
