@@ -9,9 +9,9 @@ import subprocess
 import time
 
 from cluster import guests
-from cluster.array import TARGET, array
 from cluster.clustered import ask, form, peek, role, sanctum, status, token
 from cluster.failovers import AHEAD, FOLLOWER, LEADER, NAME
+from cluster.lio import TARGET, array
 from cluster.scene import told
 from cluster.site import site
 from cluster.two_servers import WITNESS_SIZE, add_disk, is_ready, set_witness, under_load

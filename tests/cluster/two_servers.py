@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from cluster import holders, ledger
-from cluster.array import TARGET, Array, array
 from cluster.clustered import form, install_writer, peek, sanctum
 from cluster.failovers import NAME, Pair
 from cluster.guests import BRIDGE
+from cluster.lio import TARGET, Array, array
 from cluster.machine import Machine
 from cluster.scene import told
 from cluster.site import ROLE, Site, site

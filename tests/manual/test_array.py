@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from cluster.appliance import BRIDGE
-from cluster.array import CHAP_SECRET, Array
 from cluster.guests import boot_sector
+from cluster.lio import CHAP_SECRET, Array
 from harness import programs, wait
 from harness.model import MIB
 from manual import pages

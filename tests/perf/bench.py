@@ -26,7 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import programs  # noqa: E402
 from perf import (  # noqa: E402
-    array,
+    array_site,
     backups,
     blackout,
     branch_latency,
@@ -128,7 +128,7 @@ def storage(options: argparse.Namespace) -> dict[str, Measuring]:
 
 def two_servers(options: argparse.Namespace) -> dict[str, Measuring]:
     """Two servers and an array."""
-    return _select(options, [], {"witness": array.witness, "pauses": array.pauses, "rates": array.rates})
+    return _select(options, [], {"witness": array_site.witness, "pauses": array_site.pauses, "rates": array_site.rates})
 
 
 def vms(options: argparse.Namespace) -> dict[str, Measuring]:

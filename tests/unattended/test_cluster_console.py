@@ -7,8 +7,8 @@ import contextlib
 import secrets
 from collections.abc import Iterator
 
-from cluster.array import CHAP_SECRET, CHAP_USER, TARGET, Array
 from cluster.clustered import add_disk, form, peek, role, sanctum, status, token
+from cluster.lio import CHAP_SECRET, CHAP_USER, TARGET, Array
 from cluster.machine import Machine
 from cluster.site import CLUSTER, MACHINE_PORT, NETS, PUBLIC, ROLE, Site, site
 from console.site import PASSWORD

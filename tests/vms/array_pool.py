@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cluster import holders, ledger
-from cluster.array import TARGET, Array, array
 from cluster.clustered import form, install_writer, is_whole, role, sanctum
 from cluster.failovers import NAME
 from cluster.guests import BRIDGE, owner
+from cluster.lio import TARGET, Array, array
 from cluster.machine import Machine
 from cluster.scene import told
 from cluster.site import NETS, ROLE, STORAGE, Site, site

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from cluster.appliance import Appliance
-from cluster.array import on_storage_network
+from cluster.lio import on_storage_network
 from cluster.site import MACHINE_PORT, NETS, STORAGE, Site
 from guest.host_side import DATA, add_programs
 from harness.model import MIB
