@@ -20,12 +20,12 @@ BRIDGE = "lan"
 class Appliance:
     """A guest whose disks outlive it."""
 
-    def __init__(self, node: Node, directory: Path, addresses: Sequence[str], modules: Sequence[str]) -> None:
+    def __init__(self, node: Node, directory: Path, addresses: Sequence[str], modules: Sequence[str], programs: Sequence[str] = ()) -> None:
         self.directory, self.addresses, self._node = directory / node.label, addresses, node
         self.directory.mkdir()
         node.command("ip", "tuntap", "add", "tap0", "mode", "tap")
         node.command("ip", "link", "set", "tap0", "master", BRIDGE, "up")
-        self.initrd = image.build(setting.debian_kernel(), self.directory, node.label, ("virtio_blk", *modules))
+        self.initrd = image.build(setting.debian_kernel(), self.directory, node.label, ("virtio_blk", *modules), programs)
         self.disks: list[Path] = []
         self._guest: Guest | None = None
 

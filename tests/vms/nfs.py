@@ -45,6 +45,11 @@ class Nas(Appliance):
             f"printf '%s\\n' 'san 1 \\x00000000 {_FOREVER} /mnt/export' >/proc/net/rpc/nfsd.fh/channel",
         ]
 
+    def mount_itself(self) -> None:
+        """Makes the NAS a second client, at `/tmp/client`."""
+        self.run(f"echo 'nfsd {SERVER} {_FOREVER} san' >/proc/net/rpc/auth.unix.ip/channel && hostname nas && mkdir /tmp/client")
+        self.run(f"mount -t nfs4 -o vers=4.2,addr={SERVER},clientaddr={SERVER} {SERVER}:/ /tmp/client")
+
     def export(self, squash: int) -> None:
         self.run(_export(squash))
 
@@ -72,7 +77,7 @@ class NfsSan(Appliance):
 @contextlib.contextmanager
 def nas_and_san(context: Context, place: Site) -> Iterator[tuple[Nas, NfsSan]]:
     """Both run, and nothing is mounted."""
-    nas = Nas(on_storage_network(place, "nas"), place.directory, [SERVER], ("nfsd",))
+    nas = Nas(on_storage_network(place, "nas"), place.directory, [SERVER], ("nfsd", "nfsv4"), ("flock",))
     nas.add_disk("export", 512 * MIB)
     san = NfsSan(on_storage_network(place, "nfs-san"), place.directory, [CLIENT], ("nfsv4",))
     add_programs(context, san.initrd)

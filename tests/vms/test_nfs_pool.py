@@ -8,7 +8,7 @@ from harness import wait
 from harness.model import MIB
 from harness.runner import case
 from vms.nfs import ALL_SQUASH, ROOT_SQUASH, nas_and_san
-from vms.site import pool_disks
+from vms.site import pool_disks, refused
 
 HANG = 180
 CREATE = ("pool", "create", "main", "--path", "/mnt/pool")
@@ -35,6 +35,21 @@ def refuses_unsafe_mounts(nas, san):
     assert "recover_lost_locks" in refusal()
     san.run(f"echo 0 >{parameter}")
     assert (nas.run("ls -A /mnt/export").strip(), san.ask("pool", "list")) == ("", [])
+
+
+def ignores_the_disks_of_another_host(nas, node):
+    """A lock of another client stands for a second SAN whose pool is in the same directory."""
+    volume = "0" * 32
+    image = f"/tmp/client/pool/{volume}.img"
+    nas.mount_itself()
+    nas.run(f"dd if=/dev/zero of={image} bs=4096 count=1")
+    holder = nas.run(f"flock --no-fork {image} sleep 600 >/dev/null 2>&1 & echo $!").strip()
+    nas.guest.until(f"! flock -n {image} true")
+    delete = ("cluster", "pool", "delete-orphan", "main", volume, "--yes")
+    assert "orphan" in refused(node, *delete)
+    nas.run(f"test -f {image} && kill {holder}")
+    until("the image is an orphan", lambda: len(pool_disks(node)) == 2)
+    sanctum(node, *delete)
 
 
 def failing(san):
@@ -73,6 +88,8 @@ def test_a_vm_migrates_and_outlasts_the_server(context):
         assert owner(place, "vm") is not before
         sanctum(node, "vm", "snapshot", "vm", "first", "--yes", seconds=HANG)
         goes_on()
+
+        ignores_the_disks_of_another_host(nas, node)
 
         # The guest writes a number only after the previous one was acknowledged.
         acknowledged = look()[0] - 1

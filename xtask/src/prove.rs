@@ -269,7 +269,7 @@ fn gateway_upgrade(root: &Path) -> Vec<Figure> {
             upgrade(&[
                 "vms",
                 "-k",
-                "every_mix_of_releases or on_both_releases or of_the_previous_release",
+                "every_mix_of_releases or on_both_releases or the_previous_release",
             ])
         }),
         measured("the shutdown of a SAN's host beside an older node", || {

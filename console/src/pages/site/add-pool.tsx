@@ -37,7 +37,9 @@ export function AddPool({ services, onClose }: Closable & { services: Service[] 
   const disk = useDiskFields(unused.data?.disks ?? [], host);
   const isExport = /^nfs:\/\/.|^[^/\\]+:\/(?!\/)/.test(share);
   const source = type === "disk" ? disk.source : type === "nfs" && isExport && { share: { address: share } };
-  const path = type === "directory" ? values.path.trim() : source && `/srv/sanctum/${name}`;
+  // Other pools and backups can be in the same export.
+  const subdirectory = type === "nfs" ? `/pool-${name}` : "";
+  const path = type === "directory" ? values.path.trim() : source && `/srv/sanctum/${name}${subdirectory}`;
   const send = async () => {
     if (type === "array") {
       const body = { name, address, disk: { ...lunOf(lun.values), ...loginOf(lun.values) } };

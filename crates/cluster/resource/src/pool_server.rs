@@ -12,9 +12,6 @@ use crate::host::Shared;
 use crate::until::until;
 use crate::{Host, Orders, Trouble, program};
 
-/// The service creates this in its runtime directory once it serves its disks.
-const SOCKET: &str = "api.sock";
-
 impl Host {
     /// The runtime directory of a role's SAN.
     #[must_use]
@@ -36,19 +33,18 @@ pub(crate) async fn start(
 ) -> Result<(), Trouble> {
     let (place, family) = (&orders.place, host.family(&orders.place));
     let run = run_directory(host, &place.role);
-    let socket = run.join(SOCKET);
+    // The service first writes this file when it listens on all its ports.
+    let alive = run.join(ALIVE_FILE);
     if !family.is_alive() {
         family.kill().await?;
-        for stale in [&socket, &run.join(ALIVE_FILE)] {
-            let _ = std::fs::remove_file(stale);
-        }
+        let _ = std::fs::remove_file(&alive);
         let mut command = family.command(&host.disks.program);
         command
             .args(["pool-server", &place.role, &address.to_string()])
             .args([directory, &run]);
         family.start(command, &host.log(place))?;
     }
-    let has_settled = until(orders.patience, || socket.exists() || !family.is_alive()).await;
+    let has_settled = until(orders.patience, || alive.exists() || !family.is_alive()).await;
     program::alive(host, place)?;
     has_settled.then_some(()).ok_or_else(|| Trouble::Gone {
         said: "the service has not opened the pool in time".to_owned(),

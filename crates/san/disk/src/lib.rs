@@ -121,6 +121,7 @@ pub use kind::{Kind, same_storage};
 pub use maintenance::{CacheFigures, FileMaintenance, Space, Stamp};
 pub use open::{open, open_now};
 pub use power::Drive;
+pub use qemu_lock::is_in_use;
 pub use ram::RamDisk;
 pub use rbd::{RbdDisk, RbdWriter};
 pub use request::{

@@ -44,6 +44,14 @@ pub(crate) fn take(file: &OwnedFd, read_only: bool) -> bool {
     })
 }
 
+/// Whether a device or a QEMU has the file open. On NFS, that includes other hosts. Takes no lock.
+#[must_use]
+pub fn is_in_use(file: &std::fs::File) -> bool {
+    let mut other = byte(libc::F_WRLCK, USED + READ);
+    let tested = fcntl(file, FcntlArg::F_OFD_GETLK(&mut other));
+    tested.is_ok() && i32::from(other.l_type) != libc::F_UNLCK
+}
+
 #[expect(clippy::cast_possible_truncation, reason = "small constants of libc")]
 const fn byte(kind: i32, offset: i64) -> libc::flock {
     libc::flock {

@@ -108,6 +108,8 @@ async fn measure(ops: &SanOps, pool: &Pool, mut view: PoolView) -> Result<PoolVi
         for disk in &view.disks {
             unserved.remove(&disk.id);
         }
+        // Another host's pool in the same directory has these, so they must not be deleted as orphans.
+        unserved.retain(|id, _| !storage.is_locked(id));
         view.disks.extend(unserved.into_keys().map(|id| PoolDevice {
             id,
             ..PoolDevice::default()

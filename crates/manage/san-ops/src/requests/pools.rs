@@ -79,7 +79,18 @@ pub(crate) async fn create(
         Ok(pool)
     });
     let pool = prepared.await?;
-    pools::with_storage(&ops, &pool, |storage| storage.list()).await?;
+    let is_shared = pools::with_storage(&ops, &pool, |storage| {
+        Ok(storage.list()?.keys().any(|id| storage.is_locked(id)))
+    });
+    // The settings refuse the directory of another pool of this SAN.
+    let is_own = |document: &Document| document.iscsi.pools.iter().any(|it| it.id == pool.id);
+    if is_shared.await? && !is_own(&ops.current()?.document) {
+        return Err(problem!(
+            InUse,
+            "cannot {what}: another host or program is using the disks in its directory"
+        )
+        .next("choose another directory"));
+    }
     Ok(ops
         .edit(by, what, |document| insert(document, pool))
         .await?

@@ -208,6 +208,15 @@ impl Storage {
         file.is_file().then(|| self.backing(id, file.len()))
     }
 
+    /// Whether a volume's image file is locked. On NFS, that includes the locks of other hosts.
+    pub fn is_locked(&self, id: &str) -> bool {
+        let backing = self.backing(id, 0);
+        let file = backing
+            .path()
+            .and_then(|path| open(path, OFlags::RDONLY).ok());
+        file.is_some_and(|file| disk::is_in_use(&file))
+    }
+
     /// Creates an image, blank or as a copy of an image file. `progress` receives the bytes done; false cancels.
     pub fn create(
         &self,

@@ -60,7 +60,9 @@ impl AddPool {
             if let Some(source) = self.source()? {
                 self.host = Some(self.mount(context, source).await?);
             }
-            let path = self.path.unwrap_or_else(|| Path::new(MOUNTS).join(&name));
+            let mut path = self.path.unwrap_or_else(|| Path::new(MOUNTS).join(&name));
+            // Other pools and backups can be in the same export.
+            path.extend(self.share.map(|_| format!("pool-{name}")));
             let new = NewSitePool {
                 name,
                 path,
