@@ -79,7 +79,7 @@ class Appliance:
 
     @contextlib.contextmanager
     def frozen(self) -> Iterator[None]:
-        """The guest stands still during the block."""
+        """The guest is paused during the block."""
         os.kill(self.guest.process.pid, signal.SIGSTOP)
         try:
             yield

@@ -52,8 +52,8 @@ def ignores_the_disks_of_another_host(nas, node):
     sanctum(node, *delete)
 
 
-def failing(san):
-    return {check["name"] for check in san.ask("health")["checks"] if not check["name"].startswith("file-system")}
+def failing(san, severity="critical"):
+    return {check["name"] for check in san.ask("health")["checks"] if check["severity"] == severity}
 
 
 @case(seconds=900)
@@ -62,7 +62,7 @@ def test_a_vm_migrates_and_outlasts_the_server(context):
         refuses_unsafe_mounts(nas, san)
         san.run(san.line(*CREATE))
         san.mount("vers=4.2,soft")
-        until("health reports the options", lambda: "pool-unsafe" in failing(san))
+        until("health reports the options", lambda: "pool-unsafe" in failing(san, "warning"))
         san.mount()
         place.start_nodes()
         form(place, "relaxed", witness=False)
@@ -101,7 +101,7 @@ def test_a_vm_migrates_and_outlasts_the_server(context):
         nas.power_on()
         assert look()[0] >= acknowledged
         goes_on()
-        until("health is clear", lambda: "pool-unavailable" not in failing(san))
+        until("health is clear", lambda: not failing(san))
         sanctum(node, "vm", "stop", "vm", "--force", seconds=HANG)
         sanctum(node, "vm", "rollback", "vm", "first", "--yes", seconds=HANG)
         assert look()[0] < acknowledged

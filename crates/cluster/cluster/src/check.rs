@@ -228,16 +228,10 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
                 name: disk.clone(),
             });
         }
-        Kind::FileSystem { on, mount, .. } => {
-            if !is_disk(on) {
-                return Err(not_a_disk(on));
-            }
-            if !mount.is_absolute() || mount.parent().is_none() {
-                return Err(senseless(
-                    about,
-                    "the mount point must be an absolute path other than /",
-                ));
-            }
+        Kind::FileSystem { on, .. } if !is_disk(on) => return Err(not_a_disk(on)),
+        Kind::FileSystem { mount, .. } if !mount.is_absolute() || mount.parent().is_none() => {
+            let why = "the mount point must be an absolute path other than /";
+            return Err(senseless(about, why));
         }
         Kind::Program { program, .. } if !program.is_absolute() => {
             return Err(senseless(about, "the program must be an absolute path"));
@@ -280,7 +274,8 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
             virtual_disks(about, role, kind)?;
             shared_disks(state, about, role, machine)?;
         }
-        _ => {}
+        Kind::Disk { .. } | Kind::FileSystem { .. } | Kind::PoolServer { .. } => {}
+        Kind::Program { .. } | Kind::Share { .. } | Kind::Name { .. } | Kind::Unit { .. } => {}
     }
     Ok(())
 }
