@@ -6,11 +6,13 @@ import contextlib
 import ipaddress
 import os
 import signal
+import socket
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from guest import image, setting
 from guest.machine import Guest
+from harness import wait
 from testbed.fabric import Node
 
 #: The bridge of the guest's namespace, which the caller plugs into a network.
@@ -43,6 +45,12 @@ class Appliance:
         """The content of a disk."""
         return self.directory / f"{name}.img"
 
+    def grow_disk(self, name: str, size: int) -> None:
+        with socket.socket(socket.AF_UNIX) as monitor:
+            monitor.connect(f"{self.directory}/monitor")
+            monitor.sendall(f"block_resize virtio{self.disks.index(self.image(name))} {size}B\n".encode())
+            wait.until("the disk has grown", lambda: self.image(name).stat().st_size == size, 30)
+
     def run(self, command: str) -> str:
         """Runs a shell command that must succeed."""
         return self.guest.run(command, 120).good()
@@ -53,6 +61,7 @@ class Appliance:
 
     def power_on(self) -> None:
         drives = [word for disk in self.disks for word in ("-drive", f"file={disk},format=raw,if=virtio")]
+        drives += ["-monitor", f"unix:{self.directory}/monitor,server=on,wait=off"]
         place = (setting.debian_kernel(), self.initrd, self.directory, self._node.label)
         self._guest = Guest(*place, within=self._node.words, taps=["tap0"], devices=drives)
         self._guest.attach(120)

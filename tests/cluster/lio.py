@@ -20,12 +20,13 @@ _GROUP = f"{_CONFIG}/iscsi/{TARGET}/tpgt_1"
 
 
 class Array(Appliance):
-    """One target that admits every initiator with the CHAP secret. Its LUNs outlive it, but their reservations do not."""
+    """One target that admits initiators with the CHAP secret. Its LUNs outlive it, but their reservations do not."""
 
     def __init__(self, node: Node, directory: Path, portals: Sequence[str], sizes: Mapping[str, int]) -> None:
         """`sizes` names the LUNs, in the order of their numbers."""
         super().__init__(node, directory, portals, _MODULES)
         self.luns = list(sizes)
+        self._access: list[str] = []
         for name, size in sizes.items():
             self.add_disk(name, size)
 
@@ -48,7 +49,16 @@ class Array(Appliance):
         attributes = {"generate_node_acls": 1, "cache_dynamic_acls": 1, "demo_mode_write_protect": 0}
         steps += [f"echo {value} > {_GROUP}/attrib/{name}" for name, value in attributes.items()]
         steps += [f"echo -n {CHAP_USER} > {_GROUP}/auth/userid", f"echo -n {CHAP_SECRET} > {_GROUP}/auth/password"]
-        return [*steps, f"mkdir {_GROUP}/np/0.0.0.0:3260", f"echo 1 > {_GROUP}/enable"]
+        return [*steps, *self._access, f"mkdir {_GROUP}/np/0.0.0.0:3260", f"echo 1 > {_GROUP}/enable"]
+
+    def admit_only(self, initiators: Sequence[str]) -> None:
+        """Gives each initiator its own ACL, and refuses all others."""
+        self._access = [f"echo 0 > {_GROUP}/attrib/{name}" for name in ("generate_node_acls", "cache_dynamic_acls")]
+        for acl in (f"{_GROUP}/acls/{name}" for name in initiators):
+            for number in range(len(self.luns)):
+                self._access += [f"mkdir -p {acl}/lun_{number}", f"ln -s {_GROUP}/lun/lun_{number} {acl}/lun_{number}/map"]
+            self._access += [f"echo -n {CHAP_USER} > {acl}/auth/userid", f"echo -n {CHAP_SECRET} > {acl}/auth/password"]
+        self.run(" && ".join(self._access))
 
     def holder(self, lun: str) -> str:
         """What the array says about a LUN's reservation."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cluster import holders, ledger
-from cluster.clustered import form, install_writer, is_whole, role, sanctum
+from cluster.clustered import form, install_writer, is_whole, role, sanctum, status
 from cluster.failovers import NAME
 from cluster.guests import BRIDGE, owner
 from cluster.lio import TARGET, Array, array
@@ -34,9 +34,14 @@ def creation(served: Array, lun: str = "pool", name: str = "main", address: str 
     return ["site", "add-pool", name, "--target", TARGET, *served.options(lun, 2), "--address", address]
 
 
+def admit_nodes(place: Site, served: Array) -> None:
+    """Lets the array admit the nodes by their current initiator names."""
+    served.admit_only([it["initiator"] for it in status(place.nodes[0])["nodes"]])
+
+
 @contextlib.contextmanager
 def two_servers(context: Context, **luns: int) -> Iterator[tuple[Site, Array]]:
-    """A site without a witness or a pool, and an array with the blank LUNs `witness` and `pool`."""
+    """A site without a witness or a pool, and an array with the blank LUNs `witness` and `pool` that admits only the nodes."""
     sizes = {"witness": WITNESS_SIZE, "pool": POOL_SIZE, **luns}
     with site(context, bridge=BRIDGE) as place, array(place, sizes) as served, told(context, place):
         # Each node has another ID for the SAN's user.
@@ -47,6 +52,7 @@ def two_servers(context: Context, **luns: int) -> Iterator[tuple[Site, Array]]:
         form(place, witness=False)
         sanctum(place.nodes[0], "site", "create", "site")
         sanctum(place.nodes[0], "cluster", "network", "set", f"{NETS[STORAGE]}.0/24", "storage")
+        admit_nodes(place, served)
         yield place, served
 
 

@@ -18,15 +18,15 @@ from harness.runner import Context
 SERVER, CLIENT = f"{NETS[STORAGE]}.4", f"{NETS[STORAGE]}.5"
 #: Export flags, from `linux/nfsd/export.h`.
 ROOT_SQUASH, ALL_SQUASH = 0x4, 0x8
-_NO_SUBTREE_CHECK, _FSID = 0x400, 0x2000
+ASYNC, _NO_SUBTREE_CHECK, _FSID = 0x10, 0x400, 0x2000
 _OWNER = 1000
 _FOREVER = 2**31 - 1
 
 
-def _export(squash: int) -> str:
+def _export(flags: int) -> str:
     """What `rpc.mountd` would tell the kernel."""
-    flags = squash | _NO_SUBTREE_CHECK | _FSID
-    anonymous = _OWNER if squash == ALL_SQUASH else 65534
+    flags |= _NO_SUBTREE_CHECK | _FSID
+    anonymous = _OWNER if flags & ALL_SQUASH else 65534
     return f"echo 'san /mnt/export {_FOREVER} {flags} {anonymous} {anonymous} 0' >/proc/net/rpc/nfsd.export/channel"
 
 
@@ -50,8 +50,8 @@ class Nas(Appliance):
         self.run(f"echo 'nfsd {SERVER} {_FOREVER} san' >/proc/net/rpc/auth.unix.ip/channel && hostname nas && mkdir /tmp/client")
         self.run(f"mount -t nfs4 -o vers=4.2,addr={SERVER},clientaddr={SERVER} {SERVER}:/ /tmp/client")
 
-    def export(self, squash: int) -> None:
-        self.run(_export(squash))
+    def export(self, flags: int) -> None:
+        self.run(_export(flags))
 
 
 class NfsSan(Appliance):

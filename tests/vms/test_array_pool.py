@@ -7,10 +7,11 @@ from cluster.clustered import ask, peek, role, sanctum, status, token
 from cluster.guests import boot_sector, owner
 from cluster.test_disk_witness import HANG, digest, until
 from cluster.two_servers import set_witness
+from harness import wait
 from harness.model import MIB
 from harness.runner import case
 from unattended.test_host_backup import with_passphrase
-from vms.array_pool import POOL_SIZE, SERVER, creation, image_path, two_servers, under_load
+from vms.array_pool import POOL_SIZE, SERVER, admit_nodes, creation, image_path, two_servers, under_load
 from vms.site import refused
 
 
@@ -80,6 +81,18 @@ def test_long_the_pool_outlasts_a_partition_and_a_restart_of_the_array(context):
 
 
 @case(seconds=600)
+def test_long_the_pool_grows_with_its_lun_and_restarts_when_it_hangs(context):
+    with under_load(context) as pool:
+        server, other = pool.separate()
+        pool.pair.served.grow_disk("pool", 2 * POOL_SIZE)
+        until("the pool has grown", lambda: ask(other, "pool", "show", "main", "--on", SERVER)["capacity"] > POOL_SIZE)
+        with pool.pause() as seconds:
+            server.run(["pkill", "-STOP", "-f", "^sanctumd pool-server"])
+            wait.until("the hang is noticed", lambda: "has not responded" in sanctum(other, "cluster", "events"), 3 * HANG, 1)
+        context.note(f"hung service: pause of {seconds[0]:.1f} s")
+
+
+@case(seconds=600)
 def test_long_the_pool_stops_last_and_returns_after_a_blackout(context):
     with under_load(context) as pool:
         place, served = pool.pair.place, pool.pair.served
@@ -118,6 +131,7 @@ def test_long_a_restored_cluster_finds_its_pool(context):
         place.start_nodes()
         join = f"--node={token(place.nodes[1], 'join')}"
         assert "vm stays stopped" in with_passphrase(node, "cluster", "restore", "/srv/backup", "--yes", "--force", join)
+        admit_nodes(place, served)
         sanctum(node, *creation(served), seconds=HANG)
         set_witness(node, served)
         sanctum(node, "vm", "start", "vm", seconds=HANG)

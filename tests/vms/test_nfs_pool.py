@@ -1,5 +1,7 @@
 """A pool on a SAN host's mount of Linux's own NFS server."""
 
+import re
+
 from cluster.clustered import ask, form, sanctum, status
 from cluster.guests import BRIDGE, boot_sector, owner
 from cluster.scene import told
@@ -7,7 +9,7 @@ from cluster.site import site
 from harness import wait
 from harness.model import MIB
 from harness.runner import case
-from vms.nfs import ALL_SQUASH, ROOT_SQUASH, nas_and_san
+from vms.nfs import ALL_SQUASH, ASYNC, ROOT_SQUASH, nas_and_san
 from vms.site import pool_disks, refused
 
 HANG = 180
@@ -37,6 +39,26 @@ def refuses_unsafe_mounts(nas, san):
     assert (nas.run("ls -A /mnt/export").strip(), san.ask("pool", "list")) == ("", [])
 
 
+def refuses_the_directory_of_another_san(nas, san):
+    """That SAN is off, so it holds no lock."""
+    image = f"/mnt/export/other/{'1' * 32}.img"
+    nas.run(f"mkdir /mnt/export/other && echo {'2' * 16} >/mnt/export/other/.sanctum-pool && echo data >{image}")
+    nas.run("busybox chown -R 1000 /mnt/export/other")
+    create = san.line("pool", "create", "other", "--path", "/mnt/other")
+    assert "belongs to a pool of another SAN" in san.run(f"! {create}")
+    san.run("rm /mnt/other/.sanctum-pool")
+    # The second time, the directory is the SAN's own.
+    for _ in range(2):
+        san.run(f"{create} && {san.line('pool', 'delete', 'other', '--yes')}")
+    assert nas.run(f"cat {image}").strip() == "data"
+
+
+def deletes_an_image(nas, san):
+    san.run(san.line("device", "create", "image", "single", "--size", "8M", "--path", "/mnt/single.img"))
+    san.run(san.line("device", "delete", "single", "--delete-file", "--yes"))
+    assert "single" not in nas.run("ls -A /mnt/export")
+
+
 def ignores_the_disks_of_another_host(nas, node):
     """A lock of another client stands for a second SAN whose pool is in the same directory."""
     volume = "0" * 32
@@ -60,6 +82,8 @@ def failing(san, severity="critical"):
 def test_a_vm_migrates_and_outlasts_the_server(context):
     with site(context, bridge=BRIDGE) as place, nas_and_san(context, place) as (nas, san), told(context, place):
         refuses_unsafe_mounts(nas, san)
+        refuses_the_directory_of_another_san(nas, san)
+        deletes_an_image(nas, san)
         san.run(san.line(*CREATE))
         san.mount("vers=4.2,soft")
         until("health reports the options", lambda: "pool-unsafe" in failing(san, "warning"))
@@ -107,3 +131,27 @@ def test_a_vm_migrates_and_outlasts_the_server(context):
         assert look()[0] < acknowledged
         sanctum(node, "vm", "delete", "vm", "--delete-disks", "--yes", seconds=HANG)
         until("the images are deleted", lambda: nas.run("ls /mnt/export/pool").strip() == "")
+
+
+@case(seconds=600)
+def test_health_reports_the_writes_that_an_async_export_loses(context):
+    with site(context) as place, nas_and_san(context, place) as (nas, san):
+        nas.export(ALL_SQUASH | ASYNC)
+        san.mount()
+        san.run(san.line(*CREATE))
+
+        def counter():
+            return nas.run("busybox od -An -tx1 -N8 /mnt/export/pool/.sanctum-counter || true")
+
+        nas.run("sync")
+        for _ in range(3):
+            before = counter()
+            until("the counter rises", lambda before=before: counter() != before)
+        assert not failing(san)
+        nas.power_off()
+        nas.power_on()
+        until("health reports the loss", lambda: failing(san) == {"pool-lost-writes"})
+        (check,) = (it for it in san.ask("health")["checks"] if it["name"] == "pool-lost-writes")
+        (record,) = re.findall(r"delete (/\S+)", str(check))
+        san.run(f"rm {record}")
+        until("health is clear", lambda: not failing(san))

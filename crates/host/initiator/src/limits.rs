@@ -54,6 +54,11 @@ pub const RETRY_FIRST: Duration = Duration::from_millis(100);
 pub const RETRY_MAX: Duration = Duration::from_secs(2);
 /// The same where the target refuses for a reason that time alone rarely mends.
 pub const RETRY_REFUSED: Duration = Duration::from_secs(5);
+/// After a session with the only portal is lost, connection attempts do not back off for this long. The target may
+/// be restarting, or moving to another host.
+pub const FAST_RECONNECT: Duration = Duration::from_secs(4);
+/// The shortest connection timeout during that time. TCP repeats a lost SYN only after a second.
+pub const FAST_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Redirections followed in a row.
 pub const REDIRECTS_MAX: u8 = 4;
 /// For the answer to a logout.

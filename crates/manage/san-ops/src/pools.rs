@@ -9,6 +9,7 @@ pub(crate) mod create;
 mod layout;
 mod limits;
 pub(crate) mod monitor;
+pub(crate) mod nfs;
 mod quota;
 pub(crate) mod usage;
 pub(crate) mod volumes;

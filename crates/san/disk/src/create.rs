@@ -190,10 +190,12 @@ impl Place {
 
     /// Opens and locks the file here, if it is that one; `path` is what it was asked for by.
     fn open(&self, path: &Path, image: FileId) -> Result<OwnedFd, DeviceError> {
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let name = self.path.file_name().unwrap_or_default();
         let replaced = || DeviceError::Replaced { path: path.into() };
-        let file = match rustix::fs::openat(&self.directory, name, flags, Mode::empty()) {
+        let open = |mode| rustix::fs::openat(&self.directory, name, flags | mode, Mode::empty());
+        // NFS grants an exclusive lock only to a writer.
+        let file = match open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY)) {
             Ok(file) => file,
             Err(Errno::LOOP | Errno::NOENT | Errno::NXIO) => return Err(replaced()),
             Err(errno) => return Err(opening(path)(errno)),

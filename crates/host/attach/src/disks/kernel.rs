@@ -27,6 +27,9 @@ pub fn rescan_partitions(disk: &Disk) -> Result<(), ToolError> {
 /// The disk is gone, or the tool failed.
 pub fn settle_partitions(name: &str, known: &[Known]) -> Result<Disk, LookError> {
     let disk = look(name, known)?;
+    if disk.contents.table.is_none() {
+        return Ok(disk);
+    }
     rescan_partitions(&disk).map_err(|source| LookError::Tool {
         disk: name.to_owned(),
         source,

@@ -195,13 +195,17 @@ async fn survives(lun: &Lun) -> bool {
 }
 
 /// Looks after the claim until the handle is fenced.
-pub(super) async fn keep(lun: Lun, owner: Owner) {
+pub(super) async fn keep(lun: Lun, owner: Owner, gated: bool) {
     let aptpl = survives(&lun).await;
     let mut seen = None;
     while lun.fenced().is_none() {
         match look_after(&lun, owner, aptpl, seen).await {
             Ok(settled) => seen = settled,
             Err(error) => tracing::debug!(%error, "cannot check the reservation"),
+        }
+        // Linux's target does not announce that a LUN has grown. A LUN with a gate is on a SAN, which does.
+        if !gated && let Err(error) = lun.rescan().await {
+            tracing::debug!(%error, "cannot read the size of the LUN");
         }
         sleep(limits::WATCH_EVERY).await;
     }

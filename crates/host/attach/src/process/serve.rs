@@ -210,7 +210,7 @@ impl Shared {
     /// Looks after the claim from now on.
     fn keep(&self) {
         if let Some(owner) = self.wanted.owner {
-            let keeps = claim::keep(self.lun.clone(), owner);
+            let keeps = claim::keep(self.lun.clone(), owner, self.wanted.gated);
             self.keeper
                 .get_or_init(|| boxed::spawn(keeps).abort_handle());
         }

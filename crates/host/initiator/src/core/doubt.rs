@@ -48,6 +48,10 @@ impl Core {
         let lived =
             path.told_ready && now.saturating_duration_since(path.ready_since) >= limits::RETRY_MAX;
         let going_home = matches!(path.stage, Stage::Draining { .. }) && path.home_at.is_some();
+        if was_ready && self.portals.len() == 1 {
+            path.fast_until = now + limits::FAST_RECONNECT;
+        }
+        let is_fast = matches!(path.stage, Stage::Connecting { .. }) && now < path.fast_until;
         if was_ready && path.in_flight > 0 {
             path.broke(now);
         }
@@ -67,6 +71,8 @@ impl Core {
         let retry = if was_ready && path.failures == 0 && !refused {
             path.failures = 1;
             path.not_before.take().map_or(now, |at| at.max(now))
+        } else if is_fast && !refused {
+            now + limits::RETRY_FIRST
         } else {
             path.backoff(now)
         };

@@ -228,6 +228,8 @@ pub(super) struct Path {
     /// When to ask for its access state, which forbids its use or may be outdated.
     pub(super) ask_again: Option<Instant>,
     pub(super) failures: u32,
+    /// The end of [`limits::FAST_RECONNECT`].
+    pub(super) fast_until: Instant,
     /// Not to be connected before, by the target's own wish.
     pub(super) not_before: Option<Instant>,
     /// When to try its own portal again, and how long to wait after the next failure.
@@ -287,6 +289,7 @@ impl Path {
             told_ready: false,
             ask_again: None,
             failures: 0,
+            fast_until: now,
             not_before: None,
             home_at: None,
             home_wait: limits::HOME_AFTER,
@@ -414,6 +417,15 @@ impl Path {
                 self.depth += 1;
             }
         }
+    }
+
+    /// When a connection attempt that began at `since` times out.
+    pub(super) fn connect_deadline(&self, since: Instant) -> Instant {
+        let shortest = match since < self.fast_until {
+            true => limits::FAST_CONNECT_TIMEOUT,
+            false => limits::CONNECT_TIMEOUT,
+        };
+        since + (self.latency * 2).clamp(shortest, limits::CONNECT_TIMEOUT)
     }
 
     /// When to try again after one more failure.

@@ -68,7 +68,8 @@ impl Core {
                 }
             }
             Stage::Connecting { since } => {
-                let until = *since + limits::CONNECT_TIMEOUT;
+                let since = *since;
+                let until = path.connect_deadline(since);
                 if now >= until {
                     self.lose(index, "the connection attempt timed out".to_owned(), true);
                 } else {
@@ -150,8 +151,9 @@ impl Core {
             path: u8::try_from(index).unwrap_or(u8::MAX),
             generation: path.generation,
         };
+        let deadline = path.connect_deadline(now);
         self.actions.push_back(Action::Connect { link, address });
-        self.wake_at(now + limits::CONNECT_TIMEOUT);
+        self.wake_at(deadline);
     }
 
     // -- the path checker --

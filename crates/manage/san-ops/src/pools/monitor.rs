@@ -4,12 +4,11 @@ use api::Result;
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
 use api::pools::PoolView;
-use iscsi_target::provision::pool::MARKER;
 use san_config::info::DeviceState;
 use san_config::pool::Pool;
 use user_text::size::show;
 
-use super::{limits, usage, volumes};
+use super::{limits, nfs, usage, volumes};
 use crate::SanOps;
 
 /// Runs until the future is dropped.
@@ -19,8 +18,10 @@ pub(crate) async fn follow(ops: &SanOps) {
         ticks.tick().await;
         if let Ok(views) = measure(ops).await {
             let mut all = Vec::from_iter(views.iter().flat_map(checks));
-            for view in views.iter().filter(|view| view.error.is_none()) {
-                all.extend(unsafe_mount(ops, view).await);
+            for view in &views {
+                if let Ok(pool) = super::find(ops, &view.name) {
+                    all.extend(nfs::checks(ops, &pool, view.error.is_none()).await);
+                }
             }
             ops.health().report("pools", all);
             *ops.pools.views.lock() = views;
@@ -43,20 +44,6 @@ async fn measure(ops: &SanOps) -> Result<Vec<PoolView>> {
         views.push(view);
     }
     Ok(views)
-}
-
-/// An export can be mounted with other options than when its pool was created.
-async fn unsafe_mount(ops: &SanOps, pool: &PoolView) -> Option<HealthCheck> {
-    let path = pool.path.clone()?;
-    let checked = ops.look(move |admin| {
-        admin.paths().look(&path.join(MARKER), move |_| {
-            host_ops::nfs::check(&path).err()
-        })
-    });
-    let (problem, name) = (checked.await.ok()??, &pool.name);
-    let message = format!("pool {name} is on an unsafe NFS mount");
-    let check = HealthCheck::new(Warning, "pool-unsafe", name, message);
-    Some(check.cause(&problem.what).remedy(&problem.next_step))
 }
 
 async fn load_devices(ops: &SanOps, pool: &Pool) {

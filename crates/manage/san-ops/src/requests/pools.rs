@@ -6,11 +6,12 @@ use api::pools::{NewPool, PoolChange, PoolDeletion, PoolView};
 use api::view::Applied;
 use api::{Result, problem};
 use changes::{Admin, By, errors, named, unused};
-use iscsi_target::provision::pool::{MARKER, initialize, random_id};
+use iscsi_target::provision::pool::{MARKER, initialize, random_id, read_marker};
 use san_config::pool::Pool;
 use settings::Document;
 
 use crate::SanOps;
+use crate::pools::nfs::Records;
 use crate::pools::{self, usage, volumes};
 
 /// Lists the storage pools of this SAN.
@@ -108,7 +109,17 @@ fn prepare_directory(admin: &Admin, directory: &Path, id: String) -> Result<Stri
                 .next(format!("choose a directory outside it, or below {}", images.display())));
         }
         let is_nfs = host_ops::nfs::check(&directory)?;
-        initialize(&directory, &id).map_err(|error| {
+        let records = |id: &str| Records::new(data.path(), id);
+        let is_foreign = |id: String| !records(&id).is_claimed();
+        if is_nfs && read_marker(&directory).is_ok_and(is_foreign) {
+            let advice = format!("choose another directory. If that SAN is gone for good, delete {} and repeat", marker.display());
+            return Err(problem!(InUse, "cannot create a pool in {shown}: it belongs to a pool of another SAN").next(advice));
+        }
+        let claim = |id: String| match is_nfs {
+            true => records(&id).claim().map(|()| id),
+            false => Ok(id),
+        };
+        initialize(&directory, &id).and_then(claim).map_err(|error| {
             problem!(Refused, "cannot create a pool in {shown}: {error}").next(match is_nfs {
                 true => host_ops::nfs::SQUASH_ADVICE.to_owned(),
                 false => format!("give the directory to the service's user, for example with `install -d -o sanctum-san -m 700 {shown}`"),
