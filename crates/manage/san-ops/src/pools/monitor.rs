@@ -1,5 +1,7 @@
 //! Measures the pools for health checks and metrics, and loads their devices after a late mount.
 
+use std::collections::HashSet;
+
 use api::Result;
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
@@ -14,13 +16,17 @@ use crate::SanOps;
 /// Runs until the future is dropped.
 pub(crate) async fn follow(ops: &SanOps) {
     let mut ticks = tasks::ticks(limits::MONITOR_INTERVAL);
+    let mut lost = HashSet::new();
     loop {
         ticks.tick().await;
         if let Ok(views) = measure(ops).await {
             let mut all = Vec::from_iter(views.iter().flat_map(checks));
             for view in &views {
                 if let Ok(pool) = super::find(ops, &view.name) {
-                    all.extend(nfs::checks(ops, &pool, view.error.is_none()).await);
+                    if view.error.is_none() {
+                        all.extend(nfs::unsafe_mount(ops, &pool).await);
+                    }
+                    all.extend(nfs::lost_writes(ops, &pool, &mut lost).await);
                 }
             }
             ops.health().report("pools", all);
@@ -65,7 +71,7 @@ async fn load_devices(ops: &SanOps, pool: &Pool) {
 pub(super) const fn remedy(is_directory: bool) -> &'static str {
     match is_directory {
         true => {
-            "mount the pool's file system on the SAN, and check that the service's user can write to the directory"
+            "mount the pool's file system on the SAN, and check that its disk or NFS server responds and that the service's user can write to the directory"
         }
         false => {
             "check `ceph status`, that the Ceph pool exists, and that the gateways' Ceph user can write to it"

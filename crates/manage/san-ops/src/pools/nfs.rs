@@ -2,8 +2,9 @@
 //!
 //! A client cannot see that an export is `async`. The monitor therefore keeps raising a counter in the pool's
 //! directory, and then copies it to the data directory. If the server returns less than that copy, it has lost writes.
-//! The copy also shows that the directory is this SAN's, and not that of another host that is off.
+//! The copy also shows that the directory belongs to this SAN, and not to one that is off.
 
+use std::collections::HashSet;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -92,37 +93,46 @@ fn read(file: &File) -> io::Result<u64> {
 }
 
 /// Raises the counter of a pool on NFS, and checks the mount, whose options can change after the pool's creation.
-pub(super) async fn checks(ops: &SanOps, pool: &Pool, is_available: bool) -> Vec<HealthCheck> {
-    let Some(directory) = pool.path.clone() else {
-        return Vec::new();
-    };
-    let (name, data_dir) = (&pool.name, ops.data_dir().path());
-    let mut checks = Vec::new();
-    if is_available {
-        let records = Records::new(data_dir, &pool.id);
-        let inspected = ops.look(move |admin| {
-            let counter = directory.join(COUNTER);
-            (admin.paths()).look(&counter, move |_| inspect(&directory, &records))
-        });
-        // `pool-unavailable` reports a timeout.
-        if let Ok(Err(problem)) = inspected.await {
-            let message = format!("pool {name} is on an unsafe NFS mount");
-            let check = HealthCheck::new(Warning, "pool-unsafe", name, message);
-            checks.push(check.cause(&problem.what).remedy(&problem.next_step));
-        }
-    }
-    let loss = Records::new(data_dir, &pool.id).loss;
-    let remedy = format!(
-        "export the directory with `sync`. Restart the pool's VMs and check their file systems, or restore them. Then delete {} on the SAN",
-        loss.display()
+pub(super) async fn unsafe_mount(ops: &SanOps, pool: &Pool) -> Option<HealthCheck> {
+    let directory = pool.path.clone()?;
+    let records = Records::new(ops.data_dir().path(), &pool.id);
+    // A slow write must not mark the pool's directory itself as hung.
+    let probe = directory.join(COUNTER).join("write");
+    let inspected = ops.look(move |admin| {
+        let paths = admin.paths();
+        paths.look(&probe, move |_| inspect(&directory, &records).err())
+    });
+    // `pool-unavailable` and `file-system-hung` report a timeout.
+    let (problem, name) = (inspected.await.ok()??, &pool.name);
+    let message = format!("pool {name} on NFS is not protected against data loss");
+    let check = HealthCheck::new(Warning, "pool-unsafe", name, message);
+    Some(check.cause(&problem.what).remedy(&problem.next_step))
+}
+
+/// `lost` has the IDs of the pools with a recorded loss, and stays as it is while the record cannot be read.
+pub(super) async fn lost_writes(
+    ops: &SanOps,
+    pool: &Pool,
+    lost: &mut HashSet<String>,
+) -> Option<HealthCheck> {
+    let (name, record) = (
+        &pool.name,
+        Records::new(ops.data_dir().path(), &pool.id).loss,
     );
-    if ops.look(move |_| Ok(loss.exists())).await == Ok(true) {
-        let message = format!("the NFS server of pool {name} has lost acknowledged writes");
-        let check = HealthCheck::new(Critical, "pool-lost-writes", name, message);
-        let cause = "the server restarted with an `async` export or a volatile cache, or its volume was rolled back";
-        checks.push(check.cause(cause).remedy(remedy));
+    let path = record.clone();
+    match ops.look(move |_| Ok(path.try_exists().ok())).await {
+        Ok(Some(true)) => _ = lost.insert(pool.id.clone()),
+        Ok(Some(false)) => _ = lost.remove(&pool.id),
+        _ => {}
     }
-    checks
+    lost.get(&pool.id)?;
+    let message = format!("the NFS server of pool {name} has lost acknowledged writes");
+    Some(HealthCheck::new(Critical, "pool-lost-writes", name, message)
+        .cause("the server restarted with an `async` export or a volatile cache, or its volume was rolled back")
+        .remedy(format!(
+            "export the directory with `sync`. Restart the pool's VMs and check their file systems, or restore them. Then delete {} on the SAN",
+            record.display()
+        )))
 }
 
 fn inspect(directory: &Path, records: &Records) -> Result<()> {

@@ -1,12 +1,13 @@
 //! Requests about the pools of a SAN.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use api::pools::{NewPool, PoolChange, PoolDeletion, PoolView};
 use api::view::Applied;
 use api::{Result, problem};
 use changes::{Admin, By, errors, named, unused};
-use iscsi_target::provision::pool::{MARKER, initialize, random_id, read_marker};
+use iscsi_target::provision::pool::{MARKER, initialize, random_id};
 use san_config::pool::Pool;
 use settings::Document;
 
@@ -110,21 +111,22 @@ fn prepare_directory(admin: &Admin, directory: &Path, id: String) -> Result<Stri
         }
         let is_nfs = host_ops::nfs::check(&directory)?;
         let records = |id: &str| Records::new(data.path(), id);
-        let is_foreign = |id: String| !records(&id).is_claimed();
-        if is_nfs && read_marker(&directory).is_ok_and(is_foreign) {
-            let advice = format!("choose another directory. If that SAN is gone for good, delete {} and repeat", marker.display());
+        if is_nfs {
+            records(&id).claim().map_err(|error| tasks::internal(&error))?;
+        }
+        let id = initialize(&directory, &id).map_err(|error| {
+            problem!(Refused, "cannot create a pool in {shown}: {error}").next(match error.kind() {
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free space on its file system".to_owned(),
+                ErrorKind::ReadOnlyFilesystem => "make its file system writable".to_owned(),
+                _ if is_nfs => host_ops::nfs::SQUASH_ADVICE.to_owned(),
+                _ => format!("give the directory to the service's user, for example with `install -d -o sanctum-san -m 700 {shown}`"),
+            })
+        })?;
+        if is_nfs && !records(&id).is_claimed() {
+            let advice = format!("choose another directory, or with --share another name. If that SAN is gone for good, delete {} and repeat", api::quoted(marker));
             return Err(problem!(InUse, "cannot create a pool in {shown}: it belongs to a pool of another SAN").next(advice));
         }
-        let claim = |id: String| match is_nfs {
-            true => records(&id).claim().map(|()| id),
-            false => Ok(id),
-        };
-        initialize(&directory, &id).and_then(claim).map_err(|error| {
-            problem!(Refused, "cannot create a pool in {shown}: {error}").next(match is_nfs {
-                true => host_ops::nfs::SQUASH_ADVICE.to_owned(),
-                false => format!("give the directory to the service's user, for example with `install -d -o sanctum-san -m 700 {shown}`"),
-            })
-        })
+        Ok(id)
     })?
 }
 

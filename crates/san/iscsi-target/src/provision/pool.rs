@@ -73,8 +73,7 @@ pub fn allocated(path: &Path) -> Option<u64> {
     Some(file.len().min(file.blocks().saturating_mul(512)))
 }
 
-/// The ID of the pool that a directory belongs to.
-pub fn read_marker(directory: &Path) -> io::Result<String> {
+fn read_marker(directory: &Path) -> io::Result<String> {
     let id = io::read_to_string(open(&directory.join(MARKER), OFlags::RDONLY)?.take(64))?;
     Ok(id.trim().to_owned())
 }
