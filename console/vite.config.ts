@@ -4,15 +4,15 @@ import { gzipSync } from "node:zlib";
 import react from "@vitejs/plugin-react";
 import { defineConfig } from "vite";
 
-/** Compresses text files. Scripts and styles are kept only compressed, which makes each binary 4 MB smaller. */
+/** Compresses text files. Scripts, styles and licences are kept only compressed, which makes each binary 4 MB smaller. */
 const packed = {
   name: "packed",
   closeBundle() {
     const files = readdirSync("dist", { recursive: true, encoding: "utf8" });
-    for (const file of files.filter((file) => /\.(css|html|js|svg)$/.test(file))) {
+    for (const file of files.filter((file) => /\.(css|html|js|svg|txt)$/.test(file))) {
       const path = join("dist", file);
       writeFileSync(`${path}.gz`, gzipSync(readFileSync(path), { level: 9 }));
-      if (/\.(css|js)$/.test(file)) rmSync(path);
+      if (/\.(css|js|txt)$/.test(file)) rmSync(path);
     }
   },
 };

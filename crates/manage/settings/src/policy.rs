@@ -153,14 +153,14 @@ impl Policy {
     fn kept_by(&self, document: &Document) -> Result<Document, ProposeError> {
         let table = put(document.to_table()?, &self.fixed);
         let refused = |error: toml::de::Error| nowhere("", error.message()).into();
-        Document::deserialize(table).map_err(|error| ProposeError::Invalid(refused(error)))
+        document_of(&table).map_err(|error| ProposeError::Invalid(refused(error)))
     }
 
     /// Where a document is not as the policy has it.
     fn strays(&self, document: &Table) -> Vec<Change> {
         let kept = put(document.clone(), &self.fixed);
         // A section that is as it is by default is left out, and then keeps to a policy that says the same.
-        let canonical = Document::deserialize(kept.clone())
+        let canonical = document_of(&kept)
             .ok()
             .and_then(|document| document.to_table().ok());
         diff::changes(document, &canonical.unwrap_or(kept))
@@ -236,6 +236,11 @@ fn paths(path: &str, table: &Table) -> Vec<String> {
         }
     });
     each.collect()
+}
+
+/// Goes through text, because a second deserializer for [`Document`] adds 300 kB to the program.
+fn document_of(table: &Table) -> Result<Document, toml::de::Error> {
+    toml::from_str(&table.to_string())
 }
 
 /// A table with what is fixed in its place.
