@@ -147,6 +147,11 @@ ALONE = (
     "vms/test_blackout.py::*",
     # They bound the time of a failover, or stall a node for nearly its heartbeat timeout.
     "cluster/test_leases.py::*",
+    # The emulated array must hand over the disk witness within 1.5 seconds.
+    "cluster/test_disk_witness.py::test_the_holder_loses_*",
+    "cluster/test_disk_witness.py::test_long_either_node_*",
+    "vms/test_array_pool.py::test_the_pool_moves_*",
+    "vms/test_array_pool.py::test_long_the_pool_outlasts_*",
     # They fail if an overloaded machine delays a gateway for a second or two.
     "ceph/test_conformance.py::test_long_*",
     "ceph/test_outages.py::test_long_frozen_osd_*",

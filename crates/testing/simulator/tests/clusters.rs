@@ -183,6 +183,7 @@ fn the_cases_of_a_disk_witness() {
     let cases = [
         (WitnessCase::Split, 2),
         (WitnessCase::HolderDies, 2),
+        (WitnessCase::HolderDiesOnSlowArray, 2),
         (WitnessCase::HolderFreezes, 2),
         (WitnessCase::HolderIsCutOff, 2),
         (WitnessCase::HolderDiesAhead, 2),

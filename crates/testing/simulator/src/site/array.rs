@@ -69,11 +69,17 @@ struct Unit {
     starts: u64,
     /// The host that opened it last.
     opener: Option<usize>,
+    /// Added to each opening of the store.
+    open_delay: Duration,
 }
 
 impl Array {
     pub(super) fn start(&self) {
         self.0.lock().is_down = false;
+    }
+
+    pub(super) fn delay_opening(&self, delay: Duration) {
+        self.0.lock().open_delay = delay;
     }
 
     pub(super) fn starts(&self) -> u64 {
@@ -336,7 +342,8 @@ impl Lun for Attachment {
 
     fn open_store(&self) -> Pending<'_, Store> {
         Box::pin(async {
-            sleep(Duration::from_millis(self.random(OPEN_TIME_MAX))).await;
+            let delay = self.site.array.0.lock().open_delay;
+            sleep(delay + Duration::from_millis(self.random(OPEN_TIME_MAX))).await;
             let open = self.command(|unit, session| {
                 self.check_write(unit, session)?;
                 self.site.interrupt_store(unit);

@@ -15,6 +15,8 @@ use super::{PACE, Site, WELL_WITHIN, node_of, now};
 
 /// How long a state must last to count as stable.
 const STABLE: Duration = Duration::from_secs(20);
+/// The takeover time that the manual allows.
+const SLOW_OPEN: Duration = Duration::from_millis(1500);
 /// How often a lease is checked.
 const LEASE_CHECK: Duration = Duration::from_millis(20);
 
@@ -25,6 +27,8 @@ pub enum WitnessCase {
     Split,
     /// The other node continues, and takes over the address as soon as with a witness host.
     HolderDies,
+    /// The same on an array that needs 1.5 s for the takeover.
+    HolderDiesOnSlowArray,
     /// The same for a frozen holder, which thaws later.
     HolderFreezes,
     /// The same for a holder that loses the other node and the LUN.
@@ -59,6 +63,10 @@ impl Site {
                 return self.has_quorum(other, true).await;
             }
             WitnessCase::HolderDies => self.kill(holder, true).await,
+            WitnessCase::HolderDiesOnSlowArray => {
+                self.array.delay_opening(SLOW_OPEN);
+                self.kill(holder, true).await;
+            }
             WitnessCase::HolderFreezes => self.machines[holder].pause.set(true),
             WitnessCase::HolderIsCutOff => self.separate(holder, &[other, array]),
             WitnessCase::HolderDiesAhead => {
