@@ -15,6 +15,7 @@ const CONTENTS = {
     ["host-setup", "Host networks and disks", "bridges, bonds, VLANs, unused disks and shares"],
     ["san", "iSCSI SAN", "targets, LUNs, CHAP, cache modes, reservations and multipath"],
     ["replicated-storage", "Replicated storage", "two or three servers without a single point of failure"],
+    ["array", "Two servers and an array", "a disk witness, and pools on an iSCSI array or NFS"],
     ["ceph", "Ceph gateways", "highly available LUNs on RBD images"],
     ["snapshots", "Snapshots and clones", "rollback, schedules, locks and changed-block tracking"],
     ["backup", "LUN backup", "repositories, verification and restore"],
