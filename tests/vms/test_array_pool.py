@@ -157,6 +157,7 @@ def test_a_refused_or_failed_creation_destroys_nothing(context):
         assert "10.88.3.99:3260 does not answer" in refused(node, *creation(served), "--portal=10.88.3.99")
         assert "has it" in refused(node, *creation(served, address=served.addresses[0]))
         assert "cannot fence a node" in refused(node, "site", "add-pool", "nas", "--share=nas:/vms", "--address=10.0.2.60")
+        assert "--nfs-sync" in refused(node, "site", "add-pool", "nas", "--share=nas:/vms")
         assert status(node)["disks"] == []
 
         blockers = [each.start(["python3", "-m", "http.server", "3260"]) for each in place.nodes]

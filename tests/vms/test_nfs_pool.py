@@ -1,14 +1,18 @@
 """A pool on a SAN host's mount of Linux's own NFS server."""
 
+import contextlib
 import re
+from pathlib import Path
 
 from cluster.clustered import ask, form, sanctum, status
 from cluster.guests import BRIDGE, boot_sector, owner
 from cluster.scene import told
 from cluster.site import site
+from export.nbd_client import READ, Client
 from harness import wait
 from harness.model import MIB
 from harness.runner import case
+from vms.changing import process
 from vms.nfs import ALL_SQUASH, ASYNC, ROOT_SQUASH, nas_and_san
 from vms.site import pool_disks, refused
 
@@ -78,28 +82,39 @@ def failing(san, severity="critical"):
     return {check["name"] for check in san.ask("health")["checks"] if check["severity"] == severity}
 
 
+def start_counter(place, san):
+    """Returns a node."""
+    place.start_nodes()
+    form(place, "relaxed", witness=False)
+    node = place.nodes[0]
+    sanctum(node, "cluster", "pool", "add", "main", "--san", san.ask("host", "token", "--for", "pool")["token"])
+    (node.srv / "counter.raw").write_bytes(boot_sector().ljust(MIB, b"\0"))
+    until("the nodes report QEMU", lambda: all("machines" in one for one in status(node)["nodes"]))
+    sanctum(node, "vm", "import", "vm", "/srv/counter.raw", "--memory=64M", "--cpus=1", "--bios", "--start", seconds=HANG)
+    return node
+
+
+def read_counter(nas, node):
+    """Returns a function that reads the guest's counter and its number of boots on the NAS."""
+    image = f"/mnt/export/pool/{pool_disks(node)['vm-disk0']['id']}.img"
+    return lambda: [int(word) for word in nas.run(f"busybox od -An -tu4 -j512 -N8 {image}").split()]
+
+
 @case(seconds=900)
 def test_a_vm_migrates_and_outlasts_the_server(context):
     with site(context, bridge=BRIDGE) as place, nas_and_san(context, place) as (nas, san), told(context, place):
         refuses_unsafe_mounts(nas, san)
         refuses_the_directory_of_another_san(nas, san)
         deletes_an_image(nas, san)
-        san.run(san.line(*CREATE))
+        assert "--nfs-sync true" in san.run(san.line(*CREATE))
+        until("health asks about the export", lambda: "pool-sync-unconfirmed" in failing(san, "warning"))
+        assert "warning" not in san.run(san.line("pool", "set", "main", "--nfs-sync", "true"))
+        until("the export is confirmed", lambda: "pool-sync-unconfirmed" not in failing(san, "warning"))
         san.mount("vers=4.2,soft")
         until("health reports the options", lambda: "pool-unsafe" in failing(san, "warning"))
         san.mount()
-        place.start_nodes()
-        form(place, "relaxed", witness=False)
-        node = place.nodes[0]
-        sanctum(node, "cluster", "pool", "add", "main", "--san", san.ask("host", "token", "--for", "pool")["token"])
-        (node.srv / "counter.raw").write_bytes(boot_sector().ljust(MIB, b"\0"))
-        until("the nodes report QEMU", lambda: all("machines" in one for one in status(node)["nodes"]))
-        sanctum(node, "vm", "import", "vm", "/srv/counter.raw", "--memory=64M", "--cpus=1", "--bios", "--start", seconds=HANG)
-        image = f"/mnt/export/pool/{pool_disks(node)['vm-disk0']['id']}.img"
-
-        def look():
-            """The counter and the number of boots, on the NAS."""
-            return [int(word) for word in nas.run(f"busybox od -An -tu4 -j512 -N8 {image}").split()]
+        node = start_counter(place, san)
+        look = read_counter(nas, node)
 
         def goes_on():
             wanted = look()[0] + 10
@@ -133,12 +148,19 @@ def test_a_vm_migrates_and_outlasts_the_server(context):
         until("the images are deleted", lambda: nas.run("ls /mnt/export/pool").strip() == "")
 
 
-@case(seconds=600)
-def test_health_reports_the_writes_that_an_async_export_loses(context):
-    with site(context) as place, nas_and_san(context, place) as (nas, san):
+@case(seconds=900)
+def test_a_pool_stops_when_its_async_export_loses_writes(context):
+    with site(context, bridge=BRIDGE) as place, nas_and_san(context, place) as (nas, san), told(context, place):
         nas.export(ALL_SQUASH | ASYNC)
         san.mount()
-        san.run(san.line(*CREATE))
+        san.run(san.line(*CREATE, "--nfs-sync"))
+        node = start_counter(place, san)
+        look = read_counter(nas, node)
+        sanctum(node, "vm", "create", "idle", "--disk=8M", "--cpus=1", "--memory=32M", f"--nic={BRIDGE}", seconds=HANG)
+        until("both VMs run", lambda: [vm["state"] for vm in ask(node, "vm", "list")] == ["online"] * 2)
+        sanctum(node, "vm", "pause", "idle", seconds=HANG)
+        busy, idle = (Path(f"/proc/{process(owner(place, it), 'qemu-system-x86_64', f'guest={it}')}") for it in ("vm", "idle"))
+        until("the guest counts", lambda: look()[0] > 0)
 
         def counter():
             return nas.run("busybox od -An -tx1 -N8 /mnt/export/pool/.sanctum-counter || true")
@@ -150,8 +172,23 @@ def test_health_reports_the_writes_that_an_async_export_loses(context):
         assert not failing(san)
         nas.power_off()
         nas.power_on()
-        until("health reports the loss", lambda: failing(san) == {"pool-lost-writes"})
+        until("health reports the loss", lambda: "pool-lost-writes" in failing(san))
+        wait.until("the busy guest stops", lambda: not busy.exists(), 60, 0.5)
+        assert "unavailable" in san.run(san.line("pool", "list"))
+        assert "lost acknowledged writes" in ask(node, "cluster", "pool", "show", "main", seconds=HANG)["error"]
+        count, boots = look()
+        assert boots == 1
+
         (check,) = (it for it in san.ask("health")["checks"] if it["name"] == "pool-lost-writes")
         (record,) = re.findall(r"delete (/\S+)", str(check))
         san.run(f"rm {record}")
-        until("health is clear", lambda: not failing(san))
+        # `device-failed` stays for five minutes after a disk's last error.
+        until("the pool resumes", lambda: failing(san) <= {"device-failed"})
+        assert "unavailable" not in san.run(san.line("pool", "list"))
+        sanctum(node, "vm", "start", "vm", seconds=HANG)
+        until("the guest boots again and counts", lambda: look()[1] > 1 and look()[0] != count)
+        # The idle guest has not noticed anything, and must not continue with its old memory.
+        with contextlib.closing(Client(idle / "cwd/disk0.sock", 90)) as disk:
+            disk.go(b"")
+            assert disk.ask(READ, 0, 4096) != 0
+        until("the idle guest stops", lambda: not idle.exists())

@@ -9,6 +9,7 @@ import { CheckField, ChecksField, ChoiceField, TextField } from "../parts/fields
 import { useForm } from "../parts/form";
 import { useDialog } from "../parts/job";
 import { Listing } from "../parts/listing";
+import { NFS_SYNC } from "../parts/mount-source";
 import { Section } from "../parts/section";
 import { useMay } from "../parts/session";
 import { Answered } from "../parts/trouble";
@@ -126,6 +127,7 @@ function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
     quota: optionalBytes(pool?.quota, ""),
     repositories: pool?.repositories ?? [],
     others: pool?.other_clusters ?? false,
+    sync: pool?.nfs_sync ?? false,
   };
   const { values, bind } = useForm({ name: "", kind: "path", location: "", ...before });
   const { name, kind, location, repositories } = values;
@@ -141,6 +143,7 @@ function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
       ...(values.quota !== before.quota && { quota }),
       ...(repositories !== before.repositories && { repositories }),
       ...(values.others !== before.others && { other_clusters: values.others }),
+      ...(values.sync !== before.sync && { nfs_sync: values.sync }),
     };
     return answerOf(client.PATCH("/api/v1/pools/{pool}", { params: { path: { pool: pool.name } }, body }));
   };
@@ -173,6 +176,7 @@ function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
         wrong={wrongQuota}
         help="Limits the total size of the disks plus the data in their snapshots."
       />
+      {typeof pool?.nfs_sync === "boolean" && <CheckField {...NFS_SYNC} {...bind("sync")} />}
       {known.length > 0 && (
         <ChecksField label="Backup repositories that the cluster may use" {...bind("repositories")} names={known} />
       )}

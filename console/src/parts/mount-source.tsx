@@ -65,3 +65,9 @@ export function useShareFields() {
   );
   return { fields, share: address ? { address, ...(user && { user, password: values.password }) } : undefined };
 }
+
+/** The texts of the box that confirms a pool's NFS export option. */
+export const NFS_SYNC = {
+  label: "The pool is on an NFS export with the option sync",
+  help: "An async export loses acknowledged writes when the NAS loses power. An NFS client cannot detect async.",
+};

@@ -3,9 +3,9 @@
 import { useQuery } from "@tanstack/react-query";
 import { client, requestTo } from "../../api/client";
 import { answerOf } from "../../parts/act";
-import { ChoiceField, SelectField, TextField } from "../../parts/fields";
+import { CheckField, ChoiceField, SelectField, TextField } from "../../parts/fields";
 import { optionsOf, useForm } from "../../parts/form";
-import { useDiskFields } from "../../parts/mount-source";
+import { NFS_SYNC, useDiskFields } from "../../parts/mount-source";
 import type { Service } from "../../parts/site";
 import { followed } from "../../parts/task";
 import { Answered } from "../../parts/trouble";
@@ -20,6 +20,7 @@ export function AddPool({ services, onClose }: Closable & { services: Service[] 
     type: "directory" as "directory" | "disk" | "nfs" | "array",
     path: "",
     share: "",
+    sync: false,
     address: "",
     host: separate ?? hosts[0] ?? "",
   });
@@ -36,7 +37,8 @@ export function AddPool({ services, onClose }: Closable & { services: Service[] 
   });
   const disk = useDiskFields(unused.data?.disks ?? [], host);
   const isExport = /^nfs:\/\/.|^[^/\\]+:\/(?!\/)/.test(share);
-  const source = type === "disk" ? disk.source : type === "nfs" && isExport && { share: { address: share } };
+  const source =
+    type === "disk" ? disk.source : type === "nfs" && isExport && values.sync && { share: { address: share } };
   // Other pools and backups can be in the same export.
   const subdirectory = type === "nfs" ? `/pool-${name}` : "";
   const path = type === "directory" ? values.path.trim() : source && `/srv/sanctum/${name}${subdirectory}`;
@@ -49,7 +51,7 @@ export function AddPool({ services, onClose }: Closable & { services: Service[] 
       const task = await answerOf(client.POST("/api/v1/host/mounts", { body: { name, source }, Request }));
       await followed(task, () => {}, { Request });
     }
-    return client.POST("/api/v1/site/pools", { body: { name, path: path || "", host } });
+    return client.POST("/api/v1/site/pools", { body: { name, path: path || "", host, nfs_sync: values.sync } });
   };
   const isTaken = services.some(({ pools }) => pools.includes(name));
   const isComplete = type === "array" ? address && hasLun(lun.values) && hasLogin(lun.values) : host && path;
@@ -96,10 +98,11 @@ export function AddPool({ services, onClose }: Closable & { services: Service[] 
           {...bind("share")}
           placeholder="nas:/volume1/vms"
           wrong={Boolean(share) && !isExport && "Enter an NFS export as HOST:/PATH."}
-          help="It needs NFS 4.1, `sync` and `all_squash`."
+          help="It needs NFS 4.1 and `all_squash`."
           required
         />
       )}
+      {(type === "nfs" || type === "directory") && <CheckField {...NFS_SYNC} {...bind("sync")} />}
       {type === "array" && (
         <>
           <LoginFields form={lun} />

@@ -63,6 +63,7 @@ pub async fn add(
             user: new.user.to_owned(),
             // A failover loses the owner's cache, and would otherwise restart every VM.
             write_through: true,
+            nfs_sync: false,
         };
         create_pool(host, &node, san, pool, progress).await;
     }

@@ -91,6 +91,9 @@ pub struct SitePool {
     /// The pool's disks get the cache mode write-through.
     #[serde(default)]
     pub write_through: bool,
+    /// The user confirms the NFS export option `sync`.
+    #[serde(default)]
+    pub nfs_sync: bool,
 }
 
 /// The stored relation to a site.

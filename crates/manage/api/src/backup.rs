@@ -132,7 +132,7 @@ pub struct BackupInfo {
     /// A verification, restore or repair found that the backup needs a damaged or missing file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub damaged: bool,
-    /// Retention rules keep this backup, because its device was later restored with lost ranges.
+    /// Retention rules keep this backup, because its device later lost data: in a salvage, or on its NFS server.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
 }

@@ -23,6 +23,9 @@ pub struct NewPool {
     /// Backup repositories that the cluster may use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<String>,
+    /// Confirms that the NFS export has the option `sync`, which a client cannot check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub nfs_sync: bool,
 }
 
 /// Changes of a pool. Omitted fields keep their value.
@@ -38,6 +41,9 @@ pub struct PoolChange {
     /// Whether the cluster may also list and restore the VM backups of other clusters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_clusters: Option<bool>,
+    /// Confirms that the NFS export has the option `sync`, which a client cannot check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nfs_sync: Option<bool>,
 }
 
 /// Options for deleting a pool.
@@ -64,6 +70,9 @@ pub struct PoolView {
     /// Whether the cluster may also list and restore the VM backups of other clusters.
     #[serde(default)]
     pub other_clusters: bool,
+    /// For an available pool on NFS: whether an administrator has confirmed the export option `sync`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nfs_sync: Option<bool>,
     /// The quota.
     pub quota: Option<u64>,
     /// What counts against the quota: the sizes of the disks, plus `snapshots`.

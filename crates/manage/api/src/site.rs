@@ -113,6 +113,9 @@ pub struct NewSitePool {
     /// The host whose SAN stores it. Default: the first SAN that is not a node, otherwise this host.
     #[serde(default)]
     pub host: Option<String>,
+    /// Confirms that the NFS export has the option `sync`, which a client cannot check. Required on NFS.
+    #[serde(default)]
+    pub nfs_sync: bool,
 }
 
 /// A pool to create on a LUN of another vendor's array.

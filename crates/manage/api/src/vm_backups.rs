@@ -99,6 +99,9 @@ pub struct VmBackup {
     pub size: u64,
     /// Bytes that the backup added to the repository.
     pub stored_bytes: u64,
+    /// Retention rules keep this backup, because one of its disks later lost data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
     /// The disks, by their resource name in the VM's definition.
     pub disks: BTreeMap<String, VmBackupDisk>,
 }

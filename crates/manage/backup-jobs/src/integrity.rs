@@ -27,7 +27,7 @@ pub(crate) struct Integrity {
     missing_before_ms: Option<i64>,
     /// See [`BackupInfo::damaged`].
     damaged: BTreeSet<String>,
-    /// When a device was last restored with lost ranges, by NAA identifier. See [`BackupInfo::held`].
+    /// When a device last lost data, by NAA identifier. See [`BackupInfo::held`].
     salvaged: BTreeMap<String, Timestamp>,
 }
 
@@ -113,7 +113,7 @@ impl Integrity {
 
     pub(crate) fn holds(&self, backup: &BackupInfo) -> bool {
         let until = self.salvaged.get(&backup.naa);
-        backup.vm.is_none() && until.is_some_and(|until| backup.created <= *until)
+        until.is_some_and(|until| backup.created <= *until)
     }
 
     pub(crate) fn is_damaged(&self, backup: &BackupInfo) -> bool {

@@ -17,7 +17,7 @@ use san_config::info::DeviceInfo;
 use tasks::Running;
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
-use crate::results::Results;
+use crate::results::{Record, Results};
 use crate::worker::{Worker, canceled, unexpected};
 use crate::{catalog, directory, limits};
 
@@ -90,6 +90,19 @@ impl Jobs {
     pub fn record_space(&self, repository: &Repository, space: Result<RepositorySpace, String>) {
         self.results
             .edit(repository, |record| record.space = Some(space));
+    }
+
+    /// Exempts the backups that these devices had at `time` from retention.
+    #[boxed::future]
+    pub async fn hold(&self, admin: &Admin, naas: &[String], time: jiff::Timestamp) {
+        let Ok(current) = admin.current() else { return };
+        for repository in &current.document.repositories {
+            for naa in naas {
+                let hold = |it: &mut Record| it.integrity.hold(naa.clone(), time);
+                self.results.edit(repository, hold);
+            }
+        }
+        self.results.save(admin).await;
     }
 
     /// Whether a job of the repository is running or waiting.

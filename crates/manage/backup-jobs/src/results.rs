@@ -3,7 +3,7 @@
 mod history;
 mod shared;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -271,14 +271,19 @@ impl Results {
         edit(record_of(&mut self.records.lock(), repository))
     }
 
-    /// Marks the damaged and the held backups. A salvage from any repository holds the device's backups in all.
+    /// Marks the damaged and the held backups. A hold in any repository applies to all, and to a VM's whole backup.
     pub(crate) fn mark(&self, repository: &Repository, backups: &mut [BackupInfo]) {
         let mut records = self.records.lock();
-        for backup in backups {
+        for backup in &mut *backups {
             backup.damaged = record_of(&mut records, repository)
                 .integrity
                 .is_damaged(backup);
             backup.held = records.iter().any(|it| it.integrity.holds(backup));
+        }
+        let set = |it: &BackupInfo| it.group.clone().filter(|_| it.vm.is_some());
+        let held = HashSet::<_>::from_iter(backups.iter().filter(|it| it.held).filter_map(set));
+        for backup in backups {
+            backup.held |= set(backup).is_some_and(|id| held.contains(&id));
         }
     }
 

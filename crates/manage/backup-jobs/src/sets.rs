@@ -60,6 +60,7 @@ pub fn complete(backups: &[BackupInfo]) -> Vec<VmBackup> {
             schedule: vm.schedule.clone(),
             size: 0,
             stored_bytes: 0,
+            held: backup.held,
             disks: BTreeMap::new(),
         };
         let (_, set) = sets

@@ -438,7 +438,10 @@ fn take(
 
 /// Reopens a device or load its medium.
 #[boxed::future]
-pub async fn load(admin: Admin, name: String, by: By) -> Result<()> {
+pub async fn load(admin: SanOps, name: String, by: By) -> Result<()> {
+    if let Some(pool) = admin.current()?.document.iscsi.pool_of(&name) {
+        crate::pools::nfs::check_not_stopped(&admin, pool)?;
+    }
     let deed = deed("device-loaded", &name, "loaded device");
     let load = move |service: San| async move { service.load_device(&name).await };
     admin.act(by, deed, load).await

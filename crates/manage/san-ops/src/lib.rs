@@ -37,6 +37,12 @@ pub use self::health::protection;
 /// Runs the schedules and follows pools, repositories and the gateway group, until the future is dropped.
 #[boxed::future]
 pub async fn follow(ops: SanOps) {
+    // No schedule may run on a pool that has lost writes.
+    if let Ok(current) = ops.current() {
+        for pool in &current.document.iscsi.pools {
+            pools::nfs::stop_after_loss(&ops, pool).await;
+        }
+    }
     let mut loops = boxed::JoinSet::new();
     loops.spawn(schedules::follow(ops.clone()));
     loops.spawn(shared_settings::follow_shared_settings(ops.clone()));

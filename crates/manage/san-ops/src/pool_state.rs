@@ -1,6 +1,6 @@
 //! The running work on this SAN's pools, in memory.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
@@ -16,6 +16,8 @@ pub(crate) struct State {
     /// Locked from measuring a pool until its new reservation is recorded.
     pub(crate) reservations: tokio::sync::Mutex<Vec<Weak<Reservation>>>,
     pub(crate) views: Mutex<Vec<PoolView>>,
+    /// The IDs of the pools that are stopped because their NFS server has lost writes.
+    pub(crate) stopped: Mutex<HashSet<String>>,
     /// The measurements of snapshots, by pool name.
     pub(crate) usage: Mutex<HashMap<String, Arc<Mutex<Usage>>>>,
 }

@@ -162,6 +162,7 @@ pub(crate) async fn with_storage<T: Send + 'static>(
     work: impl FnOnce(Storage) -> Result<T, SnapshotError> + Send + 'static,
 ) -> Result<T> {
     ops.step("use the pool's storage").await?;
+    nfs::check_not_stopped(ops, pool)?;
     let (settings, service) = (pool.clone(), ops.san().running().cloned());
     let work = move || {
         let storage = Storage::open(&settings, service.as_ref()).map_err(|error| {

@@ -14,7 +14,7 @@ use node::site::SitePool;
 use peer_api::site::{ConfigurationStep, SharedRepository};
 use san_config::pool::Pool;
 
-use crate::{SanOps, backups, requests};
+use crate::{SanOps, backups, pools, requests};
 
 fn pools_of(ops: &SanOps, cluster: &str) -> Result<Vec<Pool>> {
     let mut pools = ops.current()?.document.iscsi.pools.clone();
@@ -34,6 +34,7 @@ pub async fn create_pool(ops: SanOps, cluster: String, new: SitePool) -> Result<
         path,
         user,
         write_through,
+        nfs_sync,
     } = new;
     if ops
         .current()?
@@ -43,6 +44,9 @@ pub async fn create_pool(ops: SanOps, cluster: String, new: SitePool) -> Result<
         .is_some_and(|pool| pool.path.as_ref() == Some(&path))
     {
         return Ok(());
+    }
+    if !nfs_sync {
+        pools::nfs::refuse_unconfirmed(&ops, path.clone()).await?;
     }
     let mut repositories = Vec::from_iter(
         pools_of(&ops, &cluster)?
@@ -59,6 +63,7 @@ pub async fn create_pool(ops: SanOps, cluster: String, new: SitePool) -> Result<
         ceph_pool: None,
         quota: None,
         repositories,
+        nfs_sync,
     };
     requests::pools::create(ops, By::local(user), new, write_through)
         .await

@@ -137,6 +137,7 @@ pub(crate) async fn expire(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Re
         let what = "old snapshots are kept because the SAN's clock jumped";
         return Err(Problem::new(Code::Refused, what).next(admin.how_to_resume_expiry()));
     }
+    crate::pools::nfs::check_expiry(admin, &snapshot.device).await?;
     delete(admin, by, snapshot).await
 }
 

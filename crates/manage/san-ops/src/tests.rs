@@ -498,6 +498,42 @@ fn create_grow_and_delete_a_volume() {
     .check();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nested_pool_is_refused_only_where_a_deletion_would_take_it() {
+    let operation = Operation::of(create_device);
+    let site = operation.prepare().await;
+    let (ops, _) = operation.boot(&site, Steps::default()).await;
+    let (outer, link) = (site.path().join("pool"), site.path().join("link"));
+    let create = |path: &Path| {
+        let new = body(json!({"name": "inner", "path": path}));
+        requests::pools::add(ops.clone(), by(), new)
+    };
+    let snapshots = outer.join(format!("{VOLUME}.img.snapshots"));
+    std::fs::create_dir_all(&snapshots).unwrap();
+    std::os::unix::fs::symlink(&snapshots, &link).unwrap();
+    let unused = outer.join(format!("{}.img", "f".repeat(32)));
+    for path in [snapshots.join("a/b"), link.join("a"), unused] {
+        let refused = create(&path).await.unwrap_err();
+        assert!(refused.what.contains("deleted with it"), "{refused:?}");
+    }
+    create(&outer.join("inner")).await.unwrap();
+    let image = outer.join(format!("inner/{VOLUME}.img"));
+    std::fs::write(&image, "data").unwrap();
+    let name = || "main".to_owned();
+    requests::pools::release(ops.clone(), name(), by())
+        .await
+        .unwrap();
+    let everything = body(json!({"delete_disks": true}));
+    requests::pools::remove(ops.clone(), name(), by(), everything)
+        .await
+        .unwrap();
+    assert!(!snapshots.exists());
+    assert_eq!(std::fs::read(image).unwrap(), b"data");
+    let inner = requests::pools::show(ops.clone(), "inner".into()).await;
+    assert_eq!(inner.unwrap().error, None);
+    operation.stop(ops).await;
+}
+
 #[test]
 fn delete_a_pool_with_its_disks() {
     let delete = |ops: SanOps| {

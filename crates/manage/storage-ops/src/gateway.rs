@@ -189,6 +189,7 @@ async fn set_pool(ops: &SanOps, name: String, quota: u64, previous: u64) -> Resu
             ops.clone(),
             by(),
             NewPool {
+                nfs_sync: false,
                 ceph_pool: Some(name.clone()),
                 name,
                 path: None,

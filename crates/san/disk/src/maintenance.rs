@@ -80,6 +80,9 @@ pub trait FileMaintenance {
         false
     }
 
+    /// Fails all requests with [`DiskError::Gone`](crate::DiskError::Gone) until the device is opened again.
+    fn abandon(&self) {}
+
     /// Starts to watch for writes by other processes. `None` if they cannot reach the device. Blocks.
     fn watch_writes(&self) -> Option<std::io::Result<WriteWatch>> {
         None

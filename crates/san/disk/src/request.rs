@@ -245,8 +245,8 @@ pub enum DiskError {
         /// First byte of the operation that failed.
         offset: u64,
     },
-    /// The device vanished, or its file was truncated.
-    #[error("the disk has disappeared or the image file was truncated")]
+    /// The device vanished, or its file was truncated or has lost writes.
+    #[error("the disk has disappeared, or the image file was truncated or has lost writes")]
     Gone,
     /// Try again.
     #[error("the device is busy")]

@@ -58,6 +58,23 @@ impl Service {
         }
     }
 
+    /// Stops a device whose storage has lost flushed writes, until it is loaded, and clears its reservations.
+    /// A cluster node treats that as a fence. It would ignore a deferred error, because it has flushed its writes.
+    ///
+    /// # Errors
+    /// As [`Self::clear_reservations`]. The device is stopped all the same.
+    #[boxed::future]
+    pub async fn abandon_device(&self, name: &str) -> Result<(), ServiceError> {
+        let unit = self.unit(name)?;
+        if let Some(file) = unit.disk().as_ref().and_then(|disk| disk.maintenance()) {
+            file.abandon();
+        }
+        if unit.published().reservations.is_empty() {
+            return Ok(());
+        }
+        self.clear_reservations(name).await
+    }
+
     /// Allows a change to discard a device's deleted image file while the result lives. `None` if the file exists. Blocks.
     pub fn permit_discard(&self, device: &str) -> Option<Arc<()>> {
         let unit = self.unit(device).ok().filter(|unit| is_deleted(unit))?;

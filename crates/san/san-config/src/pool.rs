@@ -35,6 +35,9 @@ pub struct Pool {
     /// Whether new disks get the cache mode `write-through`, so that VMs keep running when the SAN loses power. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub write_through: bool,
+    /// Whether an administrator has confirmed that the NFS export of `path` has the option `sync`. Default: false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub nfs_sync: bool,
     /// Backup repositories that the cluster may back up to and restore from. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<String>,

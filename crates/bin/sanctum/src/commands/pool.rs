@@ -54,8 +54,11 @@ pub(crate) enum Command {
         /// Let the cluster back up to and restore from this repository (repeatable)
         #[arg(long = "repository", value_name = "REPOSITORY")]
         repositories: Vec<String>,
+        /// Confirm that the NFS export has the option `sync`, which a client cannot check
+        #[arg(long, conflicts_with = "ceph_pool")]
+        nfs_sync: bool,
     },
-    /// Change the quota or the backup repositories of a pool
+    /// Change the quota, the backup repositories or other options of a pool
     #[command(group = ArgGroup::new("changes").required(true).multiple(true))]
     #[command(
         after_help = "Examples:\n  sanctum pool set main --quota 4T\n  sanctum pool set main --repository nas"
@@ -73,6 +76,9 @@ pub(crate) enum Command {
         /// Let the cluster also list and restore the VM backups that other clusters made in its repositories
         #[arg(long, group = "changes", value_name = "BOOL")]
         other_clusters: Option<bool>,
+        /// Confirm that the NFS export has the option `sync`, which a client cannot check
+        #[arg(long, group = "changes", value_name = "BOOL")]
+        nfs_sync: Option<bool>,
     },
     /// Take a pool away from its cluster; the disks are kept, and another cluster can adopt them
     #[command(after_help = "Examples:\n  sanctum pool release main")]
@@ -123,6 +129,7 @@ impl Command {
                 ceph_pool,
                 quota,
                 repositories,
+                nfs_sync,
             } => {
                 let new = NewPool {
                     name: name.clone(),
@@ -130,6 +137,7 @@ impl Command {
                     ceph_pool,
                     quota: quota.filter(|quota| *quota > 0),
                     repositories,
+                    nfs_sync,
                 };
                 let applied = client.add_pool(&new).await?;
                 warn(context, &client.pool(&name).await?);
@@ -140,6 +148,7 @@ impl Command {
                 quota,
                 other_clusters,
                 repositories,
+                nfs_sync,
             } => {
                 let repositories = repositories
                     .map(|names| names.into_iter().filter(|name| name != "none").collect());
@@ -147,6 +156,7 @@ impl Command {
                     quota,
                     repositories,
                     other_clusters,
+                    nfs_sync,
                 };
                 let applied = client.change_pool(&pool, &change).await?;
                 warn(context, &client.pool(&pool).await?);
@@ -157,25 +167,33 @@ impl Command {
                 pool,
                 delete_disks,
                 consent,
-            } => {
-                let view = client.pool(&pool).await?;
-                let what = format!(
-                    "This destroys {} and their snapshots.",
-                    count(view.disks.len(), "disk")
-                );
-                if delete_disks
-                    && view.cluster.is_none()
-                    && !consent.given(&what, &format!("Delete pool {pool}?"))?
-                {
-                    return nothing_done(context);
-                }
-                let applied = client
-                    .remove_pool(&pool, &PoolDeletion { delete_disks })
-                    .await?;
-                output.done(&applied, &format!("pool {pool} deleted"))
-            }
+            } => delete(context, &pool, delete_disks, consent).await,
         }
     }
+}
+
+async fn delete(
+    context: &Context,
+    pool: &str,
+    delete_disks: bool,
+    consent: Consent,
+) -> Result<(), Failure> {
+    let (client, output) = (&context.client, context.output);
+    let view = client.pool(pool).await?;
+    let what = format!(
+        "This destroys {} and their snapshots.",
+        count(view.disks.len(), "disk")
+    );
+    if delete_disks
+        && view.cluster.is_none()
+        && !consent.given(&what, &format!("Delete pool {pool}?"))?
+    {
+        return nothing_done(context);
+    }
+    let applied = client
+        .remove_pool(pool, &PoolDeletion { delete_disks })
+        .await?;
+    output.done(&applied, &format!("pool {pool} deleted"))
 }
 
 async fn release(context: &Context, name: &str, consent: Consent) -> Result<(), Failure> {
@@ -208,6 +226,14 @@ fn warn(context: &Context, pool: &PoolView) {
         _ => None,
     };
     capacity::warn(context, pool.error.as_deref().or(warning));
+    let unconfirmed = format!(
+        "an `async` NFS export loses acknowledged writes when the NAS loses power, and an NFS client cannot detect `async`. Set `sync` on the NAS, then run `sanctum pool set {} --nfs-sync true`",
+        pool.name
+    );
+    capacity::warn(
+        context,
+        (pool.nfs_sync == Some(false)).then_some(&unconfirmed),
+    );
 }
 
 fn row(pool: &PoolView) -> Vec<String> {

@@ -65,7 +65,7 @@ pub(crate) enum Command {
     },
     /// Create a pool for VM disks in a directory, or on a disk, an NFS export or an array's LUN, and add it to the cluster
     #[command(
-        after_help = "Examples:\n  sanctum site add-pool main --path /srv/pool\n  sanctum site add-pool fast --disk /dev/nvme1n1 --host node2\n  sanctum site add-pool nas --share nas:/volume1/vms --host node1\n  sanctum site add-pool array --target iqn.1992-04.com.example:vms --portal 10.0.2.20 --address 10.0.2.60"
+        after_help = "Examples:\n  sanctum site add-pool main --path /srv/pool\n  sanctum site add-pool fast --disk /dev/nvme1n1 --host node2\n  sanctum site add-pool nas --share nas:/volume1/vms --nfs-sync --host node1\n  sanctum site add-pool array --target iqn.1992-04.com.example:vms --portal 10.0.2.20 --address 10.0.2.60"
     )]
     AddPool(Box<pool::AddPool>),
     /// Create a backup repository for the VMs of all pools

@@ -29,6 +29,7 @@ impl Admin {
                     if *pool
                         == (Pool {
                             quota: pool.quota,
+                            nfs_sync: pool.nfs_sync,
                             other_clusters: pool.other_clusters,
                             repositories: pool.repositories.clone(),
                             ..next.clone()

@@ -1,7 +1,5 @@
 //! Measures the pools for health checks and metrics, and loads their devices after a late mount.
 
-use std::collections::HashSet;
-
 use api::Result;
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
@@ -16,17 +14,23 @@ use crate::SanOps;
 /// Runs until the future is dropped.
 pub(crate) async fn follow(ops: &SanOps) {
     let mut ticks = tasks::ticks(limits::MONITOR_INTERVAL);
-    let mut lost = HashSet::new();
     loop {
         ticks.tick().await;
         if let Ok(views) = measure(ops).await {
-            let mut all = Vec::from_iter(views.iter().flat_map(checks));
+            let mut all = Vec::new();
             for view in &views {
-                if let Ok(pool) = super::find(ops, &view.name) {
-                    if view.error.is_none() {
-                        all.extend(nfs::unsafe_mount(ops, &pool).await);
-                    }
-                    all.extend(nfs::lost_writes(ops, &pool, &mut lost).await);
+                let Ok(pool) = super::find(ops, &view.name) else {
+                    continue;
+                };
+                if view.error.is_none() {
+                    all.extend(nfs::unsafe_mount(ops, &pool).await);
+                }
+                let was_stopped = nfs::check_not_stopped(ops, &pool).is_err();
+                match nfs::stop_after_loss(ops, &pool).await {
+                    Some(loss) => all.push(loss),
+                    // The view is from before the pool resumed.
+                    None if was_stopped => {}
+                    None => all.extend(checks(view)),
                 }
             }
             ops.health().report("pools", all);
@@ -58,13 +62,15 @@ async fn load_devices(ops: &SanOps, pool: &Pool) {
             && ops.san().file_of(&live.name).is_none()
             && pool.volumes.iter().any(|volume| volume.device == live.name)
         {
-            let san = ops.san().clone();
-            // The device's own health check reports a failure.
-            let _ = ops
-                .ask(async move { san.retry_device(&live.name).await })
-                .await;
+            load_device(ops, live.name).await;
         }
     }
+}
+
+pub(super) async fn load_device(ops: &SanOps, name: String) {
+    let san = ops.san().clone();
+    // The device's own health check reports a failure.
+    let _ = ops.ask(async move { san.retry_device(&name).await }).await;
 }
 
 /// What to do about an unavailable pool.
@@ -86,6 +92,12 @@ fn checks(pool: &PoolView) -> Vec<HealthCheck> {
         let message = format!("pool {name} is unavailable");
         let check = HealthCheck::new(Critical, "pool-unavailable", name, message);
         checks.push(check.cause(error).remedy(remedy(true)));
+    }
+    if pool.nfs_sync == Some(false) {
+        let message = format!("the NFS export of pool {name} may be `async`");
+        checks.push(HealthCheck::new(Warning, "pool-sync-unconfirmed", name, message)
+            .cause(nfs::ASYNC_RISK)
+            .remedy(format!("set the export option `sync` on the NAS, then run `sanctum pool set {name} --nfs-sync true` on the SAN")));
     }
     let Some(quota) = pool.quota else {
         return checks;

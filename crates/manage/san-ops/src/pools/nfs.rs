@@ -1,10 +1,9 @@
-//! Notices when the NFS server of a pool has lost writes that it acknowledged.
+//! Stops a pool whose NFS server has lost writes that it acknowledged.
 //!
 //! A client cannot see that an export is `async`. The monitor therefore keeps raising a counter in the pool's
 //! directory, and then copies it to the data directory. If the server returns less than that copy, it has lost writes.
 //! The copy also shows that the directory belongs to this SAN, and not to one that is off.
 
-use std::collections::HashSet;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -13,17 +12,23 @@ use std::path::{Path, PathBuf};
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
 use api::{Result, problem};
+use changes::Admin;
+use jiff::Timestamp;
 use rustix::fs::OFlags;
 use san_config::pool::Pool;
 
 use crate::SanOps;
 
 const COUNTER: &str = ".sanctum-counter";
+pub(super) const ASYNC_RISK: &str = "an `async` export loses acknowledged writes when the NAS loses power, and an NFS client cannot detect `async`";
 
 /// The files of a pool in the data directory.
 pub(crate) struct Records {
     counter: PathBuf,
+    /// Stops the pool.
     loss: PathBuf,
+    /// Suspends the expiry of the pool's snapshots.
+    hold: PathBuf,
 }
 
 impl Records {
@@ -31,6 +36,7 @@ impl Records {
         Self {
             counter: data_dir.join(format!("pool-{pool_id}.counter")),
             loss: data_dir.join(format!("pool-{pool_id}.lost-writes")),
+            hold: data_dir.join(format!("pool-{pool_id}.keep-snapshots")),
         }
     }
 
@@ -109,30 +115,91 @@ pub(super) async fn unsafe_mount(ops: &SanOps, pool: &Pool) -> Option<HealthChec
     Some(check.cause(&problem.what).remedy(&problem.next_step))
 }
 
-/// `lost` has the IDs of the pools with a recorded loss, and stays as it is while the record cannot be read.
-pub(super) async fn lost_writes(
-    ops: &SanOps,
-    pool: &Pool,
-    lost: &mut HashSet<String>,
-) -> Option<HealthCheck> {
-    let (name, record) = (
-        &pool.name,
-        Records::new(ops.data_dir().path(), &pool.id).loss,
+/// Refuses a directory on NFS, for a user who has not confirmed `sync`.
+pub(crate) async fn refuse_unconfirmed(ops: &SanOps, directory: PathBuf) -> Result<()> {
+    let is_nfs = ops.look(move |admin| admin.paths().look(&directory, host_ops::nfs::check)?);
+    if is_nfs.await? {
+        return Err(problem!(Refused, "the directory is on NFS: {ASYNC_RISK}")
+            .next("set the export option `sync` on the NAS, and confirm that with `sanctum site add-pool --nfs-sync`"));
+    }
+    Ok(())
+}
+
+/// Refuses to use a pool while its loss is recorded.
+pub(crate) fn check_not_stopped(ops: &SanOps, pool: &Pool) -> Result<()> {
+    if !ops.pools.stopped.lock().contains(&pool.id) {
+        return Ok(());
+    }
+    let (name, record) = (&pool.name, Records::new(ops.data_dir().path(), &pool.id));
+    Err(problem!(Refused, "pool {name} is stopped, because its NFS server has lost acknowledged writes").next(format!(
+        "export the directory with `sync`. To resume the pool, delete {} on the SAN. Then check the file systems of its VMs, or restore them",
+        record.loss.display()
+    )))
+}
+
+/// Refuses to expire a snapshot of a pool that has lost writes, until the administrator has checked its disks.
+pub(crate) async fn check_expiry(admin: &Admin, device: &str) -> Result<()> {
+    let current = admin.current()?;
+    let Some(pool) = current.document.iscsi.pool_of(device) else {
+        return Ok(());
+    };
+    let hold = Records::new(admin.data_dir().path(), &pool.id).hold;
+    let advice = format!(
+        "check or restore its disks, then delete {} on the SAN",
+        hold.display()
     );
-    let path = record.clone();
-    match ops.look(move |_| Ok(path.try_exists().ok())).await {
-        Ok(Some(true)) => _ = lost.insert(pool.id.clone()),
-        Ok(Some(false)) => _ = lost.remove(&pool.id),
+    if admin
+        .look(move |_| Ok(hold.try_exists().unwrap_or(true)))
+        .await?
+    {
+        return Err(problem!(
+            Refused,
+            "old snapshots are kept because the NFS server of pool {} has lost writes",
+            pool.name
+        )
+        .next(advice));
+    }
+    Ok(())
+}
+
+/// Keeps the disks of a pool stopped until the administrator deletes the record of its loss, and exempts their backups and
+/// snapshots from retention. Nothing changes while the record cannot be read.
+pub(crate) async fn stop_after_loss(ops: &SanOps, pool: &Pool) -> Option<HealthCheck> {
+    let Records { loss, hold, .. } = Records::new(ops.data_dir().path(), &pool.id);
+    let found = ops.look(move |_| {
+        let time = loss.metadata().and_then(|it| it.modified());
+        // If this fails, the next round tries again.
+        Ok(time.inspect(|_| drop(create(&hold))))
+    });
+    let names = || pool.volumes.iter().map(|volume| volume.device.clone());
+    match found.await {
+        Ok(Ok(time)) => {
+            ops.pools.stopped.lock().insert(pool.id.clone());
+            // The next round tries again after a failure.
+            for name in names() {
+                if let Some(service) = ops.san().running().cloned() {
+                    boxed::spawn(async move { drop(service.abandon_device(&name).await) });
+                }
+            }
+            let naas =
+                Vec::from_iter(names().filter_map(|name| Some(ops.san().device(&name)?.naa)));
+            let time = Timestamp::try_from(time).unwrap_or(Timestamp::MAX);
+            ops.backups.hold(ops, &naas, time).await;
+        }
+        Ok(Err(error))
+            if error.kind() == io::ErrorKind::NotFound
+                && ops.pools.stopped.lock().remove(&pool.id) =>
+        {
+            for name in names() {
+                super::monitor::load_device(ops, name).await;
+            }
+        }
         _ => {}
     }
-    lost.get(&pool.id)?;
-    let message = format!("the NFS server of pool {name} has lost acknowledged writes");
-    Some(HealthCheck::new(Critical, "pool-lost-writes", name, message)
+    let stopped = check_not_stopped(ops, pool).err()?;
+    Some(HealthCheck::new(Critical, "pool-lost-writes", &pool.name, stopped.what)
         .cause("the server restarted with an `async` export or a volatile cache, or its volume was rolled back")
-        .remedy(format!(
-            "export the directory with `sync`. Restart the pool's VMs and check their file systems, or restore them. Then delete {} on the SAN",
-            record.display()
-        )))
+        .remedy(&stopped.next_step))
 }
 
 fn inspect(directory: &Path, records: &Records) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Measures a pool.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::Result;
@@ -79,6 +80,7 @@ pub(crate) async fn view(ops: &SanOps, pool: &Pool) -> Result<PoolView> {
         cluster: pool.cluster.as_ref().map(|owner| owner.name.clone()),
         repositories: pool.repositories.clone(),
         other_clusters: pool.other_clusters,
+        nfs_sync: None,
         quota: pool.quota,
         provisioned: sum(disks.iter().map(|disk| disk.size)),
         snapshots: 0,
@@ -101,7 +103,10 @@ async fn measure(ops: &SanOps, pool: &Pool, mut view: PoolView) -> Result<PoolVi
         .ceph_pool
         .as_ref()
         .and_then(|name| ops.health().ceph_pool_space(name));
+    let nfs_sync = pool.nfs_sync;
     let measured = with_storage(ops, pool, move |storage| {
+        let is_nfs = |path: &PathBuf| !matches!(host_ops::nfs::check(path), Ok(false));
+        view.nfs_sync = view.path.as_ref().is_some_and(is_nfs).then_some(nfs_sync);
         let space = storage.space().or(in_ceph);
         (view.capacity, view.free) = space.map(|space| (space.total, space.free)).unzip();
         let mut unserved = storage.list()?;

@@ -7,7 +7,7 @@ use api::pools::{NewPool, PoolChange, PoolDeletion, PoolView};
 use api::view::Applied;
 use api::{Result, problem};
 use changes::{Admin, By, errors, named, unused};
-use iscsi_target::provision::pool::{MARKER, initialize, random_id};
+use iscsi_target::provision::pool::{MARKER, enclosing_disk, initialize, random_id};
 use san_config::pool::Pool;
 use settings::Document;
 
@@ -66,6 +66,7 @@ pub(crate) async fn create(
         ceph_pool: new.ceph_pool,
         quota: new.quota,
         write_through,
+        nfs_sync: new.nfs_sync,
         repositories: new.repositories,
         ..Pool::default()
     };
@@ -109,6 +110,10 @@ fn prepare_directory(admin: &Admin, directory: &Path, id: String) -> Result<Stri
             return Err(problem!(Refused, "cannot create a pool in {shown}: it is inside the service's data directory")
                 .next(format!("choose a directory outside it, or below {}", images.display())));
         }
+        if let Some(outer) = enclosing_disk(&directory) {
+            return Err(problem!(Refused, "cannot create a pool in {shown}: {} belongs to a disk of another pool, and is deleted with it", outer.display())
+                .next("choose another directory"));
+        }
         let is_nfs = host_ops::nfs::check(&directory)?;
         let records = |id: &str| Records::new(data.path(), id);
         if is_nfs {
@@ -130,7 +135,7 @@ fn prepare_directory(admin: &Admin, directory: &Path, id: String) -> Result<Stri
     })?
 }
 
-/// Changes the quota or the backup repositories of a pool.
+/// Changes the options of a pool.
 #[boxed::future]
 pub async fn change(admin: Admin, name: String, by: By, to: PoolChange) -> Result<Applied> {
     check_repositories(&admin, to.repositories.as_deref().unwrap_or_default())?;
@@ -139,6 +144,7 @@ pub async fn change(admin: Admin, name: String, by: By, to: PoolChange) -> Resul
         let pool = pools.find(|pool| pool.name == name);
         let pool = named(pool, "pool", &format!("pool {name}"))?;
         pool.quota = to.quota.or(pool.quota).filter(|quota| *quota > 0);
+        pool.nfs_sync = to.nfs_sync.unwrap_or(pool.nfs_sync);
         pool.other_clusters = to.other_clusters.unwrap_or(pool.other_clusters);
         if let Some(repositories) = to.repositories {
             pool.repositories = repositories;
@@ -178,6 +184,7 @@ pub async fn remove(ops: SanOps, name: String, by: By, request: PoolDeletion) ->
     } else if !pool.volumes.is_empty() {
         return Err(in_use("it has disks").next("add --delete-disks to destroy them"));
     }
+    ops.pools.stopped.lock().remove(&pool.id);
     let removed = ops.edit(by, format!("delete pool {name}"), move |document| {
         document.iscsi.pools.retain(|other| other.id != pool.id);
         Ok(())

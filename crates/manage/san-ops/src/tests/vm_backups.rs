@@ -2,15 +2,18 @@
 
 use std::os::unix::fs::FileExt;
 
+use api::Result;
+use api::task::Task;
 use changes::testing::by;
 use iscsi_target::{Advance, Hex, Signed};
 use node::pool::Source;
 use peer_api::backups::Backups;
 use serde_json::json;
+use step_driver::{Scenario, Steps};
 
-use super::{KEYRING, Operation, Started, VOLUME, body, create_volume, finish, images};
+use super::{KEYRING, Operation, Started, VOLUME, body, create_volume, finish, images, outcome};
 use crate::peers::backups::Access;
-use crate::{SanOps, pools, requests};
+use crate::{SanOps, devices, pools, requests, snapshots};
 
 fn access(ops: SanOps) -> Access {
     Access {
@@ -109,6 +112,72 @@ fn expire_the_backup_of_a_vm() {
         ..operation(expire)
     }
     .check();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_stops_the_pool_and_holds_its_backups() {
+    let operation = operation(back_up);
+    let site = operation.prepare().await;
+    let (ops, tasks) = operation.boot(&site, Steps::default()).await;
+    let pool = pools::find(&ops, "main").unwrap();
+    let device = &pool.volumes[0].device;
+    let record = (ops.data_dir().path()).join(format!("pool-{}.lost-writes", pool.id));
+    let error = async || pools::usage::view(&ops, &pool).await.unwrap().error;
+    let succeeds = async |started: Result<Option<Task>>| match started {
+        Ok(task) => outcome(&tasks, &task.unwrap()).await.is_ok(),
+        Err(_) => false,
+    };
+    let snapshot = async |name: &str| {
+        let new = body(json!({"devices": [device], "name": name}));
+        let task = requests::snapshots::add(changes::Admin::clone(&ops), by(), new);
+        succeeds(task.await.map(Some)).await
+    };
+
+    assert!(snapshot("good").await);
+    let checkpoints = || {
+        let service = snapshots::service(&ops).unwrap();
+        service.checkpoints(device).unwrap().len()
+    };
+    assert!(checkpoints() > 0);
+
+    std::fs::write(&record, "").unwrap();
+    assert!(pools::nfs::stop_after_loss(&ops, &pool).await.is_some());
+    let stopped = async {
+        while ops.san().device(device).unwrap().notes.is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    let limit = std::time::Duration::from_secs(30);
+    tokio::time::timeout(limit, stopped).await.unwrap();
+    assert!(error().await.unwrap().contains("lost acknowledged writes"));
+    assert!(!succeeds(back_up(ops.clone()).await).await);
+    assert!(!snapshot("bad").await);
+    assert!(
+        devices::load(ops.clone(), device.clone(), by())
+            .await
+            .is_err()
+    );
+
+    std::fs::remove_file(&record).unwrap();
+    assert!(pools::nfs::stop_after_loss(&ops, &pool).await.is_none());
+    assert_eq!(error().await, None);
+    assert_eq!(checkpoints(), 0);
+    let old = ops.snapshots().into_iter().find(|it| it.device == *device);
+    let expire = async || snapshots::expire(&ops, &by(), old.clone().unwrap()).await;
+    assert!(expire().await.unwrap_err().what.contains("has lost writes"));
+    std::fs::remove_file(record.with_extension("keep-snapshots")).unwrap();
+    expire().await.unwrap();
+    let san = access(ops.clone());
+    let good = san.backups("nas".into()).await.unwrap().remove(0).id;
+    for _ in 0..2 {
+        finish(&ops, back_up(ops.clone())).await;
+    }
+    let keep = body(json!({"last": 1}));
+    let task = san.expire("nas".into(), "daily".into(), vec!["1".into()], keep);
+    assert!(succeeds(task.await.map(Some)).await);
+    let left = san.backups("nas".into()).await.unwrap();
+    assert_eq!((left.len(), &left[0].id), (2, &good));
+    operation.stop(ops).await;
 }
 
 #[test]

@@ -75,6 +75,7 @@ async fn create(app: App, by: By, new: NewSite) -> Result<ProcessReport> {
         path,
         user: by.caller.name.clone(),
         write_through: false,
+        nfs_sync: false,
     });
     let task = by.task(
         TaskKind::Create,
@@ -145,6 +146,7 @@ async fn add_pool(app: App, by: By, new: NewSitePool) -> Result<ProcessReport> {
             name,
             path,
             host: san,
+            nfs_sync,
         },
     ) = (app.cluster(), new);
     let pool = SitePool {
@@ -152,6 +154,7 @@ async fn add_pool(app: App, by: By, new: NewSitePool) -> Result<ProcessReport> {
         path,
         user: by.caller.name.clone(),
         write_through: false,
+        nfs_sync,
     };
     run(
         &app,

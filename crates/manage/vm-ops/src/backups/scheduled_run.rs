@@ -380,7 +380,10 @@ pub(crate) async fn preview(
         own.retain(|it| it.uuid == definition.machine.identity);
         let indices =
             ::schedules::retention::expired(keep, &Vec::from_iter(own.iter().map(|it| it.created)));
-        let old = indices.into_iter().map(|index| own[index]);
+        let old = indices
+            .into_iter()
+            .map(|index| own[index])
+            .filter(|it| !it.held);
         all.extend(old.map(|it| expiring(it.short_id(), it.created)));
     }
     Ok(all)

@@ -456,6 +456,10 @@ impl FileMaintenance for FileDisk {
         rustix::fs::fstat(&self.core.file).is_ok_and(|file| file.st_nlink == 0)
     }
 
+    fn abandon(&self) {
+        self.core.health.lose();
+    }
+
     fn watch_writes(&self) -> Option<std::io::Result<WriteWatch>> {
         Some(WriteWatch::of(std::os::fd::AsFd::as_fd(&self.core.file)))
     }

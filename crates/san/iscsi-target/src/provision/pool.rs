@@ -4,6 +4,7 @@
 //! An RBD image is named `sanctum-POOL-ID-ATTEMPT`, so two gateways that create the same volume never share an image.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind::NotFound, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -65,6 +66,26 @@ pub fn initialize(directory: &Path, new_id: &str) -> io::Result<String> {
     marker.sync_all()?;
     fs::File::open(directory)?.sync_all()?;
     Ok(new_id.to_owned())
+}
+
+/// The entry of another pool that is or contains `directory`, and that this pool would delete with a disk.
+pub fn enclosing_disk(directory: &Path) -> Option<PathBuf> {
+    directory.ancestors().find_map(|path| {
+        // The last components need not exist yet.
+        let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let is_in_pool = |entry: &&Path| {
+            let name = entry.file_name().and_then(OsStr::to_str);
+            name.and_then(volume_of_file).is_some() && entry.with_file_name(MARKER).exists()
+        };
+        real.ancestors().find(is_in_pool).map(Path::to_owned)
+    })
+}
+
+/// The volume ID in the name of an image, its snapshot directory or one of its sidecar files.
+fn volume_of_file(name: &str) -> Option<&str> {
+    let (id, rest) = name.split_once(".img")?;
+    let is_known = ["", ".snapshots"].contains(&rest) || rest.starts_with(".sanctum");
+    (is_known && is_hex(id, 32)).then_some(id)
 }
 
 /// The bytes that a file has allocated, including those that it shares with reflinks.
@@ -146,34 +167,30 @@ impl Storage {
 
     /// The names of all files or RBD images, by volume ID.
     pub fn list(&self) -> Result<BTreeMap<String, Vec<String>>> {
-        let (names, prefix, separator): (Vec<String>, _, _) = match self {
+        let names: Vec<String> = match self {
             Self::Directory(directory) => {
                 let name = |entry: io::Result<fs::DirEntry>| {
                     Ok(entry?.file_name().to_string_lossy().into_owned())
                 };
                 let names = fs::read_dir(directory).and_then(|entries| entries.map(name).collect());
-                (names.map_err(failed("list", directory))?, "", ".img")
+                names.map_err(failed("list", directory))?
             }
-            Self::Ceph { handle, prefix, .. } => {
+            Self::Ceph { handle, .. } => {
                 let keys = handle.read_map("rbd_directory")?.into_keys();
-                (
-                    keys.filter_map(|key| Some(key.strip_prefix("name_")?.to_owned()))
-                        .collect(),
-                    prefix.as_str(),
-                    "-",
-                )
+                keys.filter_map(|key| Some(key.strip_prefix("name_")?.to_owned()))
+                    .collect()
             }
         };
         let mut volumes = BTreeMap::<_, Vec<_>>::new();
         for name in names {
-            if let Some((id, rest)) = name
-                .strip_prefix(prefix)
-                .and_then(|rest| rest.split_once(separator))
-                && is_hex(id, 32)
-                && (!prefix.is_empty()
-                    || ["", ".snapshots"].contains(&rest)
-                    || rest.starts_with(".sanctum"))
-            {
+            let id = match self {
+                Self::Directory(_) => volume_of_file(&name),
+                Self::Ceph { prefix, .. } => name
+                    .strip_prefix(prefix)
+                    .and_then(|rest| Some(rest.split_once('-')?.0))
+                    .filter(|id| is_hex(id, 32)),
+            };
+            if let Some(id) = id {
                 volumes.entry(id.to_owned()).or_default().push(name.clone());
             }
         }

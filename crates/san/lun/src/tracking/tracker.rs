@@ -291,6 +291,8 @@ impl Tracker {
     fn usage(&self, disk: &dyn Disk) -> Usage {
         match (&self.0.outside, stamp(disk)) {
             (Outside::Unknown, _) | (_, None) => Usage::Unguarded,
+            // It may have lost blocks that an earlier checkpoint had.
+            _ if crate::writers::is_loss(disk) => Usage::Unguarded,
             (_, stamp) => Usage::Stamped(stamp),
         }
     }

@@ -31,6 +31,9 @@ pub(crate) struct AddPool {
     /// NFS export to mount on the pool's host
     #[arg(long, value_name = "HOST:/PATH")]
     share: Option<String>,
+    /// Confirm that the NFS export has the option `sync`, which a client cannot check; required on NFS
+    #[arg(long, conflicts_with_all = ["disk", "target"])]
+    nfs_sync: bool,
     /// Host that stores the pool (default: the first SAN that is not a node, otherwise this host). A disk or a share needs this in a site with several SANs
     #[arg(long, conflicts_with = "target")]
     host: Option<String>,
@@ -67,6 +70,7 @@ impl AddPool {
                 name,
                 path,
                 host: self.host,
+                nfs_sync: self.nfs_sync,
             };
             progress::waiting(doing, client.add_site_pool(&new)).await?
         };
@@ -95,6 +99,13 @@ impl AddPool {
             return Err(Failure::usage(
                 "a pool cannot be on an SMB share",
                 "give an NFS export as HOST:/PATH, or an iSCSI LUN with `--target`",
+            ));
+        }
+        // The service refuses this too, but only after the share is mounted.
+        if !self.nfs_sync {
+            return Err(Failure::usage(
+                "an `async` export loses acknowledged writes when the NAS loses power, and an NFS client cannot detect `async`",
+                "set the export option `sync` on the NAS, and confirm that with `--nfs-sync`",
             ));
         }
         Ok(Some(MountSource::Share(NetworkShare {
