@@ -1,6 +1,5 @@
 """A pool on a SAN host's mount of Linux's own NFS server."""
 
-import contextlib
 import re
 from pathlib import Path
 
@@ -8,7 +7,6 @@ from cluster.clustered import ask, form, sanctum, status
 from cluster.guests import BRIDGE, boot_sector, owner
 from cluster.scene import told
 from cluster.site import site
-from export.nbd_client import READ, Client
 from harness import wait
 from harness.model import MIB
 from harness.runner import case
@@ -90,7 +88,9 @@ def start_counter(place, san):
     sanctum(node, "cluster", "pool", "add", "main", "--san", san.ask("host", "token", "--for", "pool")["token"])
     (node.srv / "counter.raw").write_bytes(boot_sector().ljust(MIB, b"\0"))
     until("the nodes report QEMU", lambda: all("machines" in one for one in status(node)["nodes"]))
-    sanctum(node, "vm", "import", "vm", "/srv/counter.raw", "--memory=64M", "--cpus=1", "--bios", "--start", seconds=HANG)
+    sanctum(
+        node, "vm", "import", "vm", "/srv/counter.raw", "--memory=64M", "--cpus=1", "--bios", "--start", seconds=HANG
+    )
     return node
 
 
@@ -159,7 +159,7 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         sanctum(node, "vm", "create", "idle", "--disk=8M", "--cpus=1", "--memory=32M", f"--nic={BRIDGE}", seconds=HANG)
         until("both VMs run", lambda: [vm["state"] for vm in ask(node, "vm", "list")] == ["online"] * 2)
         sanctum(node, "vm", "pause", "idle", seconds=HANG)
-        busy, idle = (Path(f"/proc/{process(owner(place, it), 'qemu-system-x86_64', f'guest={it}')}") for it in ("vm", "idle"))
+        guests = [process(owner(place, name), "qemu-system-x86_64", f"guest={name}") for name in ("vm", "idle")]
         until("the guest counts", lambda: look()[0] > 0)
 
         def counter():
@@ -173,7 +173,7 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         nas.power_off()
         nas.power_on()
         until("health reports the loss", lambda: "pool-lost-writes" in failing(san))
-        wait.until("the busy guest stops", lambda: not busy.exists(), 60, 0.5)
+        wait.until("both guests stop", lambda: not any(Path(f"/proc/{pid}").exists() for pid in guests), 60, 0.5)
         assert "unavailable" in san.run(san.line("pool", "list"))
         assert "lost acknowledged writes" in ask(node, "cluster", "pool", "show", "main", seconds=HANG)["error"]
         count, boots = look()
@@ -187,8 +187,3 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         assert "unavailable" not in san.run(san.line("pool", "list"))
         sanctum(node, "vm", "start", "vm", seconds=HANG)
         until("the guest boots again and counts", lambda: look()[1] > 1 and look()[0] != count)
-        # The idle guest has not noticed anything, and must not continue with its old memory.
-        with contextlib.closing(Client(idle / "cwd/disk0.sock", 90)) as disk:
-            disk.go(b"")
-            assert disk.ask(READ, 0, 4096) != 0
-        until("the idle guest stops", lambda: not idle.exists())
