@@ -93,6 +93,7 @@ LONG = (
     "snapshots/test_power.py::*False*",
     "snapshots/test_power.py::*-none-*",
     "backup/*::test_long_*",
+    "automation/*::test_long_*",
     "vms/*::test_long_*",
     "ceph/*::test_long_*",
     "ceph/test_faults.py::test_commands_queued_*owner*",

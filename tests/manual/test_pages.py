@@ -33,6 +33,6 @@ def test_every_page_and_screenshot_is_linked():
 
 
 def test_every_page_with_examples_has_a_test():
-    tested = "".join(path.read_text() for path in (pages.ROOT / "tests/manual").glob("test_*.py"))
+    tested = "".join(path.read_text() for path in (pages.ROOT / "tests").glob("*/test_*.py"))
     for page in pages.DOCS.glob("*.md"):
         assert not pages.commands(page.stem) or f'pages.commands("{page.stem}")' in tested, page.name

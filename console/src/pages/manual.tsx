@@ -37,6 +37,7 @@ const CONTENTS = {
     ["health", "Health and capacity", "checks, free space, the dashboard and Prometheus"],
     ["alerts", "Alerts", "mail, syslog, chat services and webhooks"],
     ["users", "Users and sign-in", "roles, API tokens, directories and two-factor authentication"],
+    ["ansible", "Ansible", "a playbook that builds a site, and modules for daily work"],
     ["recovery", "Backup and recovery", "rebuilding a host or a cluster"],
     ["troubleshooting", "Troubleshooting", "diagnostic tools and common errors"],
     ["performance", "Performance", "measurements and how to repeat them"],
