@@ -73,7 +73,9 @@ class Desk:
     def __init__(self, site: Site) -> None:
         self.site, self.host = site, site.host("desk")
         self.host.write("ansible.cfg", _CONFIG)
-        self.host.check("mount -t tmpfs -o mode=700 home /root && ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519")
+        self.host.check(
+            "mount -t tmpfs -o mode=700 home /root && ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519"
+        )
 
     def manage(self, name: str) -> Host:
         """Boots a host, and starts its SSH server."""
@@ -89,7 +91,11 @@ class Desk:
     def run(self, line: str) -> str:
         """Runs a shell line that must succeed, and returns all of its output."""
         done = subprocess.run(
-            self.host.words(f"export LC_ALL=C.UTF-8; {line} 2>&1"), input="", capture_output=True, text=True, timeout=SECONDS
+            self.host.words(f"export LC_ALL=C.UTF-8; {line} 2>&1"),
+            input="",
+            capture_output=True,
+            text=True,
+            timeout=SECONDS,
         )
         assert done.returncode == 0, f"{line}\n{done.stdout[-6000:]}"
         return done.stdout
@@ -123,7 +129,11 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         target = self.path.removeprefix("/api/v1/")
-        status, body = (200, {"role": "san"}) if target.endswith("status") else self._respond(self.command, target)
+        status, body = (
+            (200, {"role": "san", "generation": 1})
+            if target.endswith("status")
+            else self._respond(self.command, target)
+        )
         self.send_response(status)
         self.end_headers()
         self.wfile.write(body if isinstance(body, bytes) else json.dumps(body).encode())

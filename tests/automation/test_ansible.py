@@ -31,7 +31,8 @@ pytestmark = [
 
 def tool(home, *words, cwd=None):
     environment = {"HOME": str(home), "PATH": "/usr/sbin:/usr/bin", "LC_ALL": "C.UTF-8", "NO_COLOR": "1"}
-    environment["ANSIBLE_COLLECTIONS_PATH"] = f"{home}/.ansible/collections"
+    # ansible-lint finds the modules, and checks their arguments, only on Python's path.
+    environment["PYTHONPATH"] = f"{home}/.ansible/collections"
     done = subprocess.run(
         words, cwd=cwd or home, env=environment, input="", capture_output=True, text=True, timeout=SECONDS
     )
@@ -71,7 +72,12 @@ def test_ansible_lint_passes(home):
 def test_every_option_is_documented(home, modules):
     names = [path.stem for path in (SOURCE / "plugins/modules").glob("*.py")]
     documents = json.loads(tool(home, "ansible-doc", "--json", *(f"sanctum.sanctum.{name}" for name in names)).stdout)
-    required = {"settings": {"settings": {}}, "facts": {}, "snapshot": {"name": "a", "vm": "a"}, "schedule": {"name": "a", "vms": []}}
+    required = {
+        "settings": {"settings": {}},
+        "facts": {},
+        "snapshot": {"name": "a", "vm": "a"},
+        "schedule": {"name": "a", "vms": []},
+    }
     for name in names:
         message = modules.refusal(name, unknown=1, **required.get(name, {"name": "a"}))
         accepted = re.findall(r"\w+", message.partition("include:")[2])
@@ -80,13 +86,24 @@ def test_every_option_is_documented(home, modules):
 
 
 def test_a_lun_changes_and_keeps_its_data(modules, server):
-    lun = {"name": "data", "size": "8M", "initiators": [INITIATOR.upper()], "chap_user": "one", "chap_secret": CHAP_SECRET}
+    lun = {
+        "name": "data",
+        "size": "8M",
+        "initiators": [INITIATOR.upper()],
+        "chap_user": "one",
+        "chap_secret": CHAP_SECRET,
+    }
     assert CHAP_SECRET not in json.dumps(modules.converge("lun", **lun))
     image = Path(server.cli.device("data")["path"])
     with image.open("r+b") as file:
         file.write(b"keep")
 
-    lun |= {"size": "16M", "cache": "write-through", "initiators": ["iqn.2026-11.test:two", INITIATOR], "networks": ["127.0.0.1"]}
+    lun |= {
+        "size": "16M",
+        "cache": "write-through",
+        "initiators": ["iqn.2026-11.test:two", INITIATOR],
+        "networks": ["127.0.0.1"],
+    }
     diff = modules.converge("lun", **lun)["diff"]
     assert (diff["before"]["size"], diff["after"]["size"], image.stat().st_size) == (8 * MIB, 16 * MIB, 16 * MIB)
     assert [rule["network"] for rule in sanctum(server, "target", "show", "data")["access"]] == ["127.0.0.1/32"] * 2
@@ -96,12 +113,14 @@ def test_a_lun_changes_and_keeps_its_data(modules, server):
         ({"size": "8M"}, "cannot shrink"),
         ({"provisioning": "thick"}, "cannot be changed"),
         ({"chap_user": "two"}, "cannot be changed"),
+        ({"size": "16.1M"}, "multiple of"),
         ({"initiators": []}, "empty"),
         ({"name": "other", "size": None}, "needs size"),
         ({"name": "other", "chap_user": "two", "chap_secret": None}, "needs chap_secret"),
         ({"name": "a/../b?c#d", "target": "iqn.2026-11.test:odd"}, "a/../b?c#d"),
     ):
         assert reason in modules.refusal("lun", **lun | {"cache": "none"} | change)
+    assert "shrink" in modules.refusal("settings", settings={"iscsi": {"device": [{"name": "data", "size": 8 * MIB}]}})
     assert not modules.run("lun", name="data?x", state="absent", delete_data=True)["changed"]
     assert sanctum(server, "status")["generation"] == revision
 
@@ -111,6 +130,17 @@ def test_a_lun_changes_and_keeps_its_data(modules, server):
     assert image.read_bytes().startswith(b"keep")
     modules.converge("lun", name="data", state="absent", delete_data=True)
     assert not image.exists()
+
+
+def test_a_lun_that_is_not_ready_is_a_failure(modules, server):
+    assert modules.run("lun", name="lost", size="1M", initiators=[INITIATOR])["changed"]
+    image = Path(server.cli.device("lost")["path"])
+    server.stop()
+    image.unlink()
+    server.start()
+    assert "not ready" in modules.refusal("lun", name="lost", size="1M")
+    assert not image.exists()
+    modules.converge("lun", name="lost", state="absent", delete_data=True)
 
 
 def test_snapshots_schedules_and_facts(modules, server):
@@ -163,13 +193,29 @@ def test_https_verifies_the_server(home, modules, server, tmp_path):
     assert "not in api_fingerprints" in remote.refusal("facts", api_fingerprints=pins[:1])
     assert "https://" in remote.refusal("facts", api_url=f"http://127.0.0.1:{port}")
     assert "second" not in remote.refusal("facts", api_fingerprints=pins, api_token="first\nsecond")
-    assert remote.run("lun", api_fingerprints=pins, api_token="wrong", name="a", state="absent")["code"] == "unauthorized"
+    assert (
+        remote.run("lun", api_fingerprints=pins, api_token="wrong", name="a", state="absent")["code"] == "unauthorized"
+    )
     assert remote.run("lun", api_fingerprints=pins, name="a", size="1M", initiators=[INITIATOR])["code"] == "forbidden"
 
     new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
     tool(tmp_path, *new, "-subj", "/CN=ca", "-keyout", "ca.key", "-out", "ca.pem")
     leaf = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
-    tool(tmp_path, *new, *leaf, "-subj", "/CN=san", "-CA", "ca.pem", "-CAkey", "ca.key", "-keyout", "san.key", "-out", "san.pem")
+    tool(
+        tmp_path,
+        *new,
+        *leaf,
+        "-subj",
+        "/CN=san",
+        "-CA",
+        "ca.pem",
+        "-CAkey",
+        "ca.key",
+        "-keyout",
+        "san.key",
+        "-out",
+        "san.pem",
+    )
     service = {"certificate": f"{tmp_path}/san.pem", "certificate_key": f"{tmp_path}/san.key"}
     assert modules.run("settings", settings={"service": service})["changed"]
     trust = {"api_ca_path": f"{tmp_path}/ca.pem"}
@@ -184,7 +230,10 @@ def task(state, version=1, **more):
 @pytest.mark.parametrize(
     ("response", "message"),
     [
-        (task("failed", problem={"code": "no-space", "what": "disk full", "next_step": "free space"}), "disk full; free space"),
+        (
+            task("failed", problem={"code": "no-space", "what": "disk full", "next_step": "free space"}),
+            "disk full; free space",
+        ),
         (task("cancelled"), "ended as cancelled"),
         (task("running"), "no progress for 1 s"),
         (task("done", uuid="other"), "unknown"),
@@ -306,7 +355,11 @@ def test_the_playbook_builds_a_site_once(site):  # noqa: F811
     assert revisions(*hosts) == before
 
     token = query(node, "token create ansible --role administrator")["token"]
-    write_secrets(desk, vault_token=token, fingerprints=[query(node, f"host show --on {name}")["fingerprint"] for name in ("node1", "node2")])
+    write_secrets(
+        desk,
+        vault_token=token,
+        fingerprints=[query(node, f"host show --on {name}")["fingerprint"] for name in ("node1", "node2")],
+    )
     outputs += desk.follow([upgrade], verbose=True)
     assert changes(outputs[-1]) == {"localhost": 2}
     assert_no_secrets(desk, outputs, hosts, token)
@@ -318,7 +371,9 @@ def test_long_a_site_grows(site):  # noqa: F811
     def describe(nodes, witnesses=(), **variables):
         groups = {"sanctum_nodes": nodes, "sanctum_witnesses": witnesses}
         inventory = {group: {"hosts": dict.fromkeys(names)} for group, names in groups.items()}
-        desk.host.write("inventory.yml", json.dumps(inventory | {"all": {"vars": {"sanctum_site": "office"} | variables}}))
+        desk.host.write(
+            "inventory.yml", json.dumps(inventory | {"all": {"vars": {"sanctum_site": "office"} | variables}})
+        )
 
     describe(["node2"], sanctum_listen=["10.0.1.99"])
     outputs = [desk.run(f"! {PLAYBOOK} -vvv")]
@@ -338,7 +393,13 @@ def test_long_a_site_grows(site):  # noqa: F811
     assert [one["host"] for one in services if one["witness"]] == ["host1"]
 
     assert "belongs to site office" in desk.run(f"! {PLAYBOOK} -e sanctum_site=other")
-    lun = {"site_host": "node1", "size": "1M", "initiators": [INITIATOR], "chap_usr": "a", "chap_secret": "{{ vault_chap_secret }}"}
+    lun = {
+        "site_host": "node1",
+        "size": "1M",
+        "initiators": [INITIATOR],
+        "chap_usr": "a",
+        "chap_secret": "{{ vault_chap_secret }}",
+    }
     describe(["node1", "node2"], sanctum_luns={"data": lun})
     outputs.append(desk.run(f"! {PLAYBOOK} -vvv"))
     assert "chap_usr" in outputs[-1]
@@ -372,7 +433,12 @@ def test_long_a_vm_changes_and_keeps_its_disks(site, home):  # noqa: F811
     modules.converge("vm", **vm)
     vm["nics"] = None
     assert sorted(disks().values()) == [8, 32]
-    for change, reason in (({"disks": ["16M", "8M"]}, "shrink"), ({"disks": ["32M"]}, "removed"), ({"nics": []}, "NICs"), ({"memory": 512}, "unit")):
+    for change, reason in (
+        ({"disks": ["16M", "8M"]}, "shrink"),
+        ({"disks": ["32M"]}, "removed"),
+        ({"nics": []}, "NICs"),
+        ({"memory": 512}, "unit"),
+    ):
         assert reason in modules.refusal("vm", **vm | change)
 
     modules.converge("snapshot", name="first", vm="mail")
@@ -387,6 +453,13 @@ def test_long_a_vm_changes_and_keeps_its_disks(site, home):  # noqa: F811
     assert sorted(kept.values()) == [8, 32]
 
     modules.converge("vm", name="web", memory="128M", disks=["8M"], running=False)
+    # The guest has no operating system, and would ignore the shutdown request for two minutes.
+    role = next(one["role"] for one in query(node, "cluster status")["roles"] if one["name"] == "web")
+    role["resources"]["machine"]["patience"] = 5
+    node.write("role.json", json.dumps(role))
+    node.check(
+        "curl -fsS -X PUT --json @role.json --unix-socket /run/sanctum/node/api.sock localhost/api/v1/cluster/roles/web"
+    )
     modules.converge("vm", name="web", running=True)
     epoch = query(node, "vm show web")["epoch"]
     assert "next start" in modules.converge("vm", name="web", cpus=1, disks=["16M", "8M"])["warnings"][-1]
@@ -394,10 +467,15 @@ def test_long_a_vm_changes_and_keeps_its_disks(site, home):  # noqa: F811
     assert "running: false" in modules.refusal("vm", name="web", state="absent")
     modules.converge("vm", name="web", state="absent", running=False, delete_data=True)
     assert disks() == kept
-    assert "br9" in modules.refusal("vm", name="lost", memory="128M", disks=["8M"], nics=[{"bridge": "br9"}], timeout=10)
+    assert "br9" in modules.refusal(
+        "vm", name="lost", memory="128M", disks=["8M"], nics=[{"bridge": "br9"}], timeout=10
+    )
 
     node.write("password", PASSWORD)
     node.check("sanctum site add-repository nas --path /srv/backup --password-file password")
     assert modules.run("lun", name="data", size="1M", initiators=[INITIATOR])["changed"]
-    assert modules.converge("schedule", name="a", luns=["data"], every="day", repository="nas")["schedule"]["job"] == "backup"
+    assert (
+        modules.converge("schedule", name="a", luns=["data"], every="day", repository="nas")["schedule"]["job"]
+        == "backup"
+    )
     modules.converge("schedule", name="a", vms=[], every="day", repository="nas")

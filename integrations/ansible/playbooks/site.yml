@@ -1,7 +1,7 @@
 ---
 # Builds a site from the groups sanctum_nodes, sanctum_sans and sanctum_witnesses. See docs/ansible.md for the variables.
 - name: Build a Sanctum site
-  hosts: sanctum_nodes:sanctum_sans:sanctum_witnesses
+  hosts: ~sanctum_(nodes|sans|witnesses)$
   gather_facts: false
   any_errors_fatal: true
   vars:
@@ -65,7 +65,7 @@
         - name: Report the result
           ansible.builtin.assert:
             that: ansible_check_mode or prepared.rc == 0
-            fail_msg: "{{ prepared.stderr | default('', true) or prepared.msg | default('') }}"
+            fail_msg: "sanctum site prepare failed: {{ prepared.stderr | default('', true) or prepared.msg | default('') }}"
             quiet: true
           changed_when: ansible_check_mode
 

@@ -110,8 +110,8 @@ class Client:
             raise Error("invalid api_url: use the form https://HOST:PORT")
         return url.hostname, url.port or _PORT
 
-    def request(self, method: str, path: list[Any], body: object = None, **query: object) -> tuple[Any, str]:
-        """Returns the response and its revision, which a later change can pass as `expect`."""
+    def request(self, method: str, path: list[Any], body: object = None, **query: object) -> Any:
+        """Sends one request, and returns the response."""
         target = "/api/v1/" + "/".join(map(_segment, self._prefix + path))
         if query:
             target += "?" + urlencode(query, quote_via=quote)
@@ -137,15 +137,19 @@ class Client:
                 raise _problem(result)
         except (ValueError, KeyError, TypeError) as error:
             raise Error(f"unexpected response to {method} {target} from {place}: status {response.status}") from error
-        return result, (response.getheader("ETag") or "").removeprefix("W/").strip('"')
+        return result
 
     def get(self, path: list[Any], **query: object) -> Any:
         """Reads an object or a list."""
-        return self.request("GET", path, **query)[0]
+        return self.request("GET", path, **query)
+
+    def revision(self) -> int:
+        """The settings revision. Read it before an object, and pass it as `expect` to detect a concurrent change."""
+        return int(self.get(["status"])["generation"])
 
     def change(self, method: str, path: list[Any], body: object = None, **query: object) -> Any:
         """Requests a change, and returns once it is complete."""
-        result = self.request(method, path, body, **query)[0]
+        result = self.request(method, path, body, **query)
         self.changed = True
         if not isinstance(result, dict):
             return result

@@ -86,12 +86,14 @@ class Lun(Resource):
     required = ("size",)
 
     def read(self) -> State | None:
-        devices, self.revision = self.api.request("GET", ["devices"])
-        self.device = next((one for one in devices if one["name"] == self.name), {})
+        self.revision = self.api.revision()
+        self.device: State = next((one for one in self.api.get(["devices"]) if one["name"] == self.name), {})
         place = self.device.get("lun")
         keeps_device = self.options["state"] == "absent" and not self.options["delete_data"]
         if not self.device or (keeps_device and not place):
             return None
+        if self.options["state"] == "present" and (why := (self.device.get("live") or {}).get("reason")):
+            raise self.refuse(f"its device is not ready: {why}")
         self.target = self.api.get(["targets", place["target"]]) if place else {}
         return {key: self.device.get(key) for key in ("name", "size", "cache", "provisioning")} | {
             "target": self.target.get("name"),
@@ -126,7 +128,10 @@ class Lun(Resource):
         if current.get("target"):
             if changes.keys() & {"target", "chap_users"}:
                 raise self.refuse("its target and CHAP account cannot be changed; use `sanctum target set`")
-            plain = all(one["action"] == "allow" and one.keys() <= {"action", "initiator", "network"} for one in current["access"])
+            plain = all(
+                one["action"] == "allow" and one.keys() <= {"action", "initiator", "network"}
+                for one in current["access"]
+            )
             if "access" in changes and not (plain and len(self.target["lun"]) == 1):
                 raise self.refuse("its target has other LUNs or custom access rules; use `sanctum access`")
             return
@@ -168,7 +173,9 @@ class Lun(Resource):
     def _serve(self, changes: State) -> None:
         """Creates a target for a device that an earlier `state: absent` has kept."""
         if self.new_account:
-            self.api.change("POST", ["chap"], {"user": self.options["chap_user"], "secret": self.options["chap_secret"]})
+            self.api.change(
+                "POST", ["chap"], {"user": self.options["chap_user"], "secret": self.options["chap_secret"]}
+            )
         target = {
             "name": changes["target"],
             "alias": self.name,

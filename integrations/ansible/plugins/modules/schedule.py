@@ -72,7 +72,9 @@ class Schedule(Resource):
         return ["schedules"] if self.options["vms"] is None else ["cluster", "vm-schedules"]
 
     def read(self) -> State | None:
-        listed, self.revision = self.api.request("GET", self._path())
+        # VM schedules are not part of the settings, and have no revision.
+        self.expect = {"expect": self.api.revision()} if self.options["vms"] is None else {}
+        listed = self.api.get(self._path())
         found = next((one["schedule"] for one in listed if one["schedule"]["name"] == self.name), None)
         return found and {"keep": dict.fromkeys(_KEEP, 0)} | found
 
@@ -94,8 +96,7 @@ class Schedule(Resource):
         self.api.change("POST", self._path(), wanted)
 
     def update(self, current: State, changes: State) -> None:
-        expect = {"expect": self.revision} if self.options["vms"] is None else {}
-        self.api.change("PUT", [*self._path(), self.name], current | changes, **expect)
+        self.api.change("PUT", [*self._path(), self.name], current | changes, **self.expect)
 
     def delete(self, current: State) -> None:
         self.api.change("DELETE", [*self._path(), self.name])

@@ -85,7 +85,7 @@ class Settings(Resource):
             raise Error(f"invalid settings: {error}") from error
         text = tomlkit.dumps(document)
         # The service compares, because a value can have several spellings, and a default can be omitted.
-        self.difference = self.api.request("POST", ["settings", "diff"], {"text": text})[0]
+        self.difference = self.api.request("POST", ["settings", "diff"], {"text": text})
         return {"text": text} if self.difference["changed"] else {}
 
     def update(self, current: State, changes: State) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import zip_longest
 
+from ..module_utils.client import Error
 from ..module_utils.resource import DELETE_DATA, NAME, STATE, Resource, State, ansible_module, given, run
 
 DOCUMENTATION = """
@@ -116,9 +117,10 @@ class Vm(Resource):
         return ({} if current else {"running": True}) | self.pick("name", "running", "cpus", "memory", "disks", "nics")
 
     def check(self, current: State, changes: State) -> None:
-        if changes.get("memory", 0) % _MIB:
-            raise self.refuse("memory must be a multiple of 1 MiB; give a unit, such as 512M")
-        disks, nics = current.get("disks", []), current.get("nics", [])
+        disks: list[int] = current.get("disks", [])
+        nics: list[State] = current.get("nics", [])
+        if any(size % _MIB for size in [changes.get("memory", 0), *changes.get("disks", [])] if size not in disks):
+            raise self.refuse("a size must be a multiple of 1 MiB; give a unit, such as 512M")
         for old, new in zip_longest(disks, changes.get("disks", disks)):
             if new is None or new < (old or 0):
                 raise self.refuse(f"disks cannot shrink or be removed, and their sizes are {disks} bytes")
@@ -183,10 +185,13 @@ class Vm(Resource):
             if found is None:
                 raise self.refuse("it was deleted meanwhile")
             if running and self.role["state"] == "failed":
-                raise self.refuse(f"it has {found['running']}")
+                raise self.refuse("it has failed")
             return found["running"] is running, self.role["state"]
 
-        self.api.wait(f"{'starting' if running else 'stopping'} VM {self.name}", poll)
+        try:
+            self.api.wait(f"{'starting' if running else 'stopping'} VM {self.name}", poll)
+        except Error as error:
+            raise Error("; ".join(filter(None, [str(error), self.role.get("why")]))) from error
 
 
 def main() -> None:
