@@ -140,7 +140,9 @@ def test_a_lun_that_is_not_ready_is_a_failure(modules, server):
     server.start()
     assert "not ready" in modules.refusal("lun", name="lost", size="1M")
     assert not image.exists()
-    modules.converge("lun", name="lost", state="absent", delete_data=True)
+    partial = modules.run("lun", name="lost", state="absent", delete_data=True)
+    assert partial["failed"] and partial["changed"] and "not open" in partial["msg"]
+    server.cli.remove_device("lost", delete_file=False)
 
 
 def test_snapshots_schedules_and_facts(modules, server):
