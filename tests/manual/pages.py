@@ -54,3 +54,8 @@ def file(page: str, path: str) -> str:
 def toml(page: str) -> list[str]:
     """The TOML blocks of a page."""
     return [text for language, text in _blocks(page) if language == "toml"]
+
+
+def powershell(page: str, section: str = "") -> list[str]:
+    """The PowerShell blocks of a page or of one section."""
+    return [text for language, text in _blocks(page, section) if language == "powershell"]
