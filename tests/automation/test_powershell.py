@@ -23,7 +23,7 @@ from vms.site import add_pool, pool_disks
 MODULE = pages.ROOT / "integrations/powershell/Sanctum"
 INITIATOR = "iqn.1991-05.com.microsoft:sql1"
 
-#: `Note` reports a value to the test. `Fails` reports the errors of a block, which must set `$?` to false.
+#: `Note` reports a value to the test, and `Fails` the errors of a block. `Read-Host` enters the token.
 PRELUDE = """
 function Note($Name, $Value) { [Console]::WriteLine('NOTE ' + (ConvertTo-Json @($Name, $Value) -Depth 4 -Compress)) }
 function Fails($Name, $Block) {
@@ -103,9 +103,9 @@ def names(objects):
 def test_the_manuals_examples_run_as_printed(context, pwsh):
     with site(context, bridge="br0") as place:
         node = place.nodes[0]
+        place.san.run(["hostname", "san1"])
         place.start_san()
         place.start_nodes()
-        sanctum(place.san, "host", "set", "--name=san1")
         form_for_machines(place)
         add_pool(place, "main")
         sanctum(node, "site", "create", "site", "--host", token(place.san, "site"))
@@ -137,12 +137,17 @@ def test_the_manuals_examples_run_as_printed(context, pwsh):
             Note unchanged @(Get-SanctumVM | ForEach-Object { "$($_.Name) $($_.State)" })
             $vm | Stop-SanctumVM -TurnOff -Confirm:$false | Stop-SanctumVM -Confirm:$false | Remove-SanctumVM -Confirm:$false
             Get-SanctumSnapshot before-rollback-* -VM web | Remove-SanctumSnapshot -Confirm:$false -Verbose
+            $huge = New-SanctumVM huge -DiskSize 64MB -Memory 1TB -OS Linux -Pool main
+            Connect-Sanctum node1 -Token $token -Fingerprint $env:KEY -TimeoutSec 2
+            Fails nosan { Get-SanctumLun }
+            Fails huge { $huge | Start-SanctumVM }
             """,
             place.client.words([], {"/etc/hosts": hosts}),
+            KEY=ask(node, "host", "show")["fingerprint"],
             TOKEN=ask(node, "token", "create", "scripts", "--role=administrator")["token"],
         )
 
-        assert seen["secret"] >= 12 and names(ask(place.san, "chap", "list")) == ["sql-data"]
+        assert seen["secret"] >= 12 and "sql-data" in [it["user"] for it in ask(place.san, "chap", "list")]
         data, logs = (place.san.cli.device(name) for name in ("sql-data", "sql-logs"))
         assert (data["size"], data["lun"]["number"], logs["size"], logs.get("lun")) == (20 << 30, 0, 1 << 30, None)
         assert [rule["initiator"] for rule in place.san.cli.rules("sql-data")] == [INITIATOR]
@@ -150,18 +155,19 @@ def test_the_manuals_examples_run_as_printed(context, pwsh):
         assert [name[:15] for name in names(snapshots)] == ["before-rollback", "before-upgrade", "before-upgrade"]
         assert all(len(it["group"]) == 2 for it in snapshots if it["name"] == "before-upgrade")
         assert seen["health"] in ("ok", "warning", "critical")
-        assert "WARNING: " in seen["output"] and "What if: " in seen["output"]
+        assert "WARNING: device missing does not exist" in seen["output"] and "What if: " in seen["output"]
 
         web = ask(node, "vm", "show", "web")
         assert (web["state"], web["machine"]["memory"], len(web["machine"]["cards"])) == ("offline", 512, 1)
         assert (seen["vms"]["Name"], seen["vms"]["Memory"]) == ("web", 512 << 20)
         assert names(ask(node, "vm", "snapshots", "web")) == ["before-upgrade"]
-        assert re.search(r"Delete snapshot before-rollback", seen["output"])
-        assert [it["role"] for it in ask(node, "vm", "list")] == ["web"]
-        assert sorted(pool_disks(node)) == ["debian.iso", "spare-disk0", "web-disk0"]
+        assert "Delete snapshot before-rollback" in seen["output"]
+        assert sorted(it["role"] for it in ask(node, "vm", "list")) == ["huge", "web"]
+        assert sorted(pool_disks(node)) == ["debian.iso", "huge-disk0", "spare-disk0", "web-disk0"]
         assert "a failover cluster uses it" in seen["clustered"]
         assert sorted(seen["moved"]) == ["node1", "node2"]
-        assert "Remove-SanctumVM" in seen["running"] and "node9" in seen["nowhere"]
+        assert "it is running" in seen["running"] and "node9 does not exist" in seen["nowhere"]
+        assert "-San" in seen["nosan"] and re.match("failed,.*not enough memory", seen["huge"])
         assert seen["unchanged"] == ["spare online", "web offline"]
 
 
@@ -186,7 +192,7 @@ def test_whatif_confirmation_and_errors(context, pwsh, san):
         Edit-All -WhatIf
         Remove-SanctumLun data -WhatIf
         Fails unconfirmed { Remove-SanctumLun data; Remove-SanctumSnapshot one -Lun data; Restore-SanctumSnapshot one -Lun data }
-        $ConfirmPreference = 'None'
+        $ConfirmPreference, $ErrorActionPreference = 'None', 'Continue'
         Fails snapshots { Remove-SanctumLun data -DeleteData }
         Fails type { Get-SanctumSnapshot -Lun data | Remove-SanctumLun }
         Fails dots { Remove-SanctumSnapshot .. -Lun data }
@@ -196,7 +202,8 @@ def test_whatif_confirmation_and_errors(context, pwsh, san):
         Fails vms { Get-SanctumVM }
         Resize-SanctumLun nothing -Size 1MB -ErrorAction SilentlyContinue
         Note status $?
-        try { Get-SanctumLun | Resize-SanctumLun -Size 4MB; Note stopped $false } catch { Note stopped $true }
+        try { & { $ErrorActionPreference = 'Stop'; Get-SanctumLun | Resize-SanctumLun -Size 4MB } } catch { Note stopped $true }
+        & { $ConfirmPreference = 'Medium'; Fails asked { Resize-SanctumLun data -Size 16MB } }
 
         Fails continues { Get-SanctumLun | Sort-Object Name -Descending | New-SanctumSnapshot one }
         Note snapshot (New-SanctumSnapshot 'two words' -Lun $env:ODD).Name
@@ -211,7 +218,7 @@ def test_whatif_confirmation_and_errors(context, pwsh, san):
         **san.login,
     )
     assert seen["output"].count("What if: ") == 8
-    assert seen["unconfirmed"].count("NonInteractive") == 3
+    assert seen["unconfirmed"].count("NonInteractive") == 3 and "NonInteractive" in seen["asked"]
     assert seen["snapshots"].startswith("in-use,Remove-SanctumLun")
     assert seen["type"].startswith("InputObjectNotBound")
     assert seen["dots"].startswith("invalid-request") and "x/../data" in seen["slash"]
@@ -242,7 +249,7 @@ def test_the_server_is_verified_and_the_token_stays_secret(context, pwsh, san):
             $secret = ConvertTo-SecureString ($env:TOKEN + $case.Value) -AsPlainText
             Fails $case.Key { Connect-Sanctum $env:SERVER -Token $secret -Fingerprint $env:KEY -Verbose }
         }
-        Get-Error -Newest 100 | Out-String -Width 1000
+        $Error | ForEach-Object { "$($_.Exception) $($_.TargetObject) $($_.InvocationInfo.BoundParameters.Values)" }
         Note callback ([Net.ServicePointManager]::ServerCertificateValidationCallback)
         """,
         **san.login,
@@ -328,7 +335,11 @@ def test_work_that_does_not_complete_is_an_error(context, pwsh):
                 return 200, task | {"version": int(match[3]) + 1, "state": "done" if match[3] == "9" else "running"}
             return (200, task | ends[name]) if name in ends else None
         if path == "cluster/machines/vm":
-            return 200, {"role": "vm", "state": "starting", "why": "no node has enough memory"}
+            return 200, {"role": "vm", "state": "starting", "why": "waiting for its disk"}
+        if path == "cluster/machines/busy":
+            return 200, {"role": "busy", "state": "online", "node": "node1"}
+        if path == "cluster":
+            return 200, {"roles": [{"name": "busy", "stayed": "the migration did not converge"}]}
         return 200, {}
 
     files = certificate(context.directory)
@@ -340,6 +351,7 @@ def test_work_that_does_not_complete_is_an_error(context, pwsh):
                 Fails $name { Restore-SanctumSnapshot s -Lun $name -Confirm:$false }
             }
             Fails vm { Start-SanctumVM vm }
+            Fails busy { Move-SanctumVM busy }
             """,
             SERVER=address,
             TOKEN="test-token",
@@ -350,7 +362,8 @@ def test_work_that_does_not_complete_is_an_error(context, pwsh):
     assert seen["cancelled"].startswith("cancelled,") and "the task continues" in seen["stalled"]
     assert "the result is unknown" in seen["lost"] and "sanctum task show lost" in seen["lost"]
     assert all(seen[name].startswith("invalid-response,") for name in ("proxy", "page", "moved"))
-    assert seen["vm"].startswith("timed-out,") and "enough memory" in seen["vm"]
+    assert seen["vm"].startswith("timed-out,") and "waiting for its disk" in seen["vm"]
+    assert seen["busy"].startswith("failed,") and "did not converge" in seen["busy"]
 
 
 def test_the_module_suits_windows_powershell_and_has_help(context, pwsh):

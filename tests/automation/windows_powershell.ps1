@@ -1,5 +1,5 @@
 # Prints each use of syntax, commands, parameters and .NET members that Windows PowerShell 5.1 may lack.
-# The lists name what 5.1 is documented to have. Check the documentation of 5.1 before you add to them.
+# Anything that is not listed is reported. Before you add to a list, check that 5.1 has it, with the overload that you call.
 param([string[]] $Path)
 
 $syntax = -split '
@@ -49,6 +49,7 @@ function Test-Node($Node, $Functions) {
     if ($Node.Static -and $kind -like '*MemberExpression' -or $kind -eq 'InvokeMemberExpression') {
         return $Node.Member.Value -in $members -and -not $Node.GenericTypeArguments
     }
+    if ($kind -in 'TypeConstraint', 'TypeExpression', 'Attribute') { return ($Node.TypeName.FullName -replace '\[\]$') -in $types }
     switch ($kind) {
         'Command' {
             $name = $Node.GetCommandName()
@@ -57,7 +58,6 @@ function Test-Node($Node, $Functions) {
             $allowed = $commonParameters + (-split $commands[$name])
             return -not ($Node.CommandElements.ParameterName | Where-Object { $_ -and $_ -notin $allowed })
         }
-        { $_ -in 'TypeConstraint', 'TypeExpression', 'Attribute' } { return ($Node.TypeName.FullName -replace '\[\]$') -in $types }
         'NamedAttributeArgument' { return $Node.ArgumentName -in $attributeArguments }
         'VariableExpression' { return $Node.VariablePath.UserPath -notin $newVariables }
     }
@@ -69,8 +69,8 @@ foreach ($file in $Path) {
     $tokens = $errors = $null
     $tree = [Management.Automation.Language.Parser]::ParseFile($file, [ref] $tokens, [ref] $errors)
     $nodes = $tree.FindAll({ $true }, $true)
-    $functions += ($nodes | Where-Object { $_.GetType().Name -eq 'FunctionDefinitionAst' }).Name
-    $found = @($errors) + @($nodes | Where-Object { -not (Test-Node $_ $functions) })
+    $functions += @($nodes).Where({ $_ -is [Management.Automation.Language.FunctionDefinitionAst] }).Name
+    $found = @($errors) + @(foreach ($node in $nodes) { if (-not (Test-Node $node $functions)) { $node } })
     $previous = $null
     foreach ($token in $tokens) {
         $isNewEscape = $token.Kind -like '*StringExpandable' -and $token.Text.Replace('``', '') -cmatch '`(e|u\{)'

@@ -77,6 +77,9 @@ function Confirm-Change([string] $Object, [string] $Action) {
 
 # Sends a request. Each element of Path is one segment. With San, a node forwards the request to the connection's SAN.
 function Invoke-Api([string] $Method, [string[]] $Path, $Body, [string] $Query, [switch] $San, $Link = (Get-Connection)) {
+    if ($San -and $Link.Role -eq 'node') {
+        Stop-Operation 'refused' "$($Link.Server) is a node, which has no LUNs" 'connect to a SAN, or in a site add -San HOST to Connect-Sanctum'
+    }
     if ($San -and $Link.San) { $Path = @('site', 'hosts', $Link.San, 'san') + $Path }
     $escaped = ($Path | ForEach-Object { [Uri]::EscapeDataString($_) }) -join '/'
     $uri = [Uri] "https://$($Link.Server)/api/v1/$escaped$Query"
@@ -95,11 +98,11 @@ function Invoke-Api([string] $Method, [string[]] $Path, $Body, [string] $Query, 
     $next = 'check the address, and that the service is running'
     if ($Method -ne 'GET') { $next = 'the change may have been made; check that before you retry' }
     if (-not $response.Status) { Stop-Operation 'no-response' "request to $($Link.Server) failed: $($response.Text)" $next }
-    $isJson = $response.Text -match '^\s*[\[{]'
+    $isJson = $response.Text -match '^\s*([\[{]|null\s*$)'
     $value = $null
     if ($isJson) { $value = ConvertFrom-Json -InputObject $response.Text }
     if ($response.Status -ge 300 -and $value.what) { throw (ConvertTo-ErrorRecord $value) }
-    if ($response.Status -ge 300 -or ($response.Text -and -not $isJson)) {
+    if ($response.Status -ge 300 -or -not $isJson) {
         Stop-Operation 'invalid-response' "$($Link.Server) sent HTTP status $($response.Status) without an API response" $next
     }
     if ($null -ne $value) { $value }
@@ -131,7 +134,9 @@ function Wait-Task($Task, [switch] $San) {
 
 # Filters objects by name. As in other Get commands, only a name without wildcards must exist.
 function Select-Name([object[]] $Objects, [string] $Pattern, [string] $Noun) {
-    $found = @($Objects | Where-Object { $_ -and ($_.Name -eq $Pattern -or $_.Name -like $Pattern) })
+    # An exact match selects only itself, because names can differ in case alone and can contain brackets.
+    $found = @($Objects | Where-Object { $_.Name -ceq $Pattern })
+    if (-not $found) { $found = @($Objects | Where-Object { $_ -and $_.Name -like $Pattern }) }
     if (-not $found -and -not [WildcardPattern]::ContainsWildcardCharacters($Pattern)) {
         Stop-Operation 'not-found' "$Noun $Pattern does not exist" 'omit -Name to list all'
     }
@@ -177,7 +182,7 @@ function Connect-Sanctum {
         if ($address -notmatch ':\d+$') { $address += ':7260' }
         [string[]] $keys = @($Fingerprint | ForEach-Object { ($_ -replace '[:\s]').ToLowerInvariant() })
         $link = @{ Server = $address; San = $San; TimeoutSec = $TimeoutSec; Client = [Sanctum.Client]::new($Token, $keys) }
-        $null = Invoke-Api GET 'status' -San -Link $link
+        $link.Role = (Invoke-Api GET 'status' -San -Link $link).role
         $script:Connection = $link
     }
 }
@@ -566,18 +571,18 @@ function Wait-Machine([string] $Name, [string] $Action, [scriptblock] $Done, [sc
     while ($true) {
         $machine = Read-Machine $Name
         if (& $Done $machine) { return $machine }
-        if (-not (& $Failed $machine)) { $failing.Restart() }
+        $hasFailed = & $Failed $machine
+        if (-not $hasFailed) { $failing.Restart() }
         # The node cancels a migration that stalls.
         if ($machine.guest.progress) { $idle.Restart() }
         $status = (@("it is $($machine.state)", $machine.why, $machine.waits.why) | Where-Object { $_ }) -join ': '
-        if ($failing.Elapsed.TotalSeconds -gt 5) {
+        $isLate = $idle.Elapsed.TotalSeconds -gt $script:Connection.TimeoutSec
+        if ($hasFailed -and ($isLate -or $failing.Elapsed.TotalSeconds -gt 5)) {
             $role = (Invoke-Api GET 'cluster').roles | Where-Object { $_.name -ceq $machine.role }
-            if ($role.stayed) { $status = $role.stayed }
+            if ($Action -eq 'migrate' -and $role.stayed) { $status = $role.stayed }
             Stop-Operation 'failed' "cannot $Action VM ${Name}: $status" $next
         }
-        if ($idle.Elapsed.TotalSeconds -gt $script:Connection.TimeoutSec) {
-            Stop-Operation 'timed-out' "timed out waiting to $Action VM ${Name}: $status; the cluster keeps trying" $next
-        }
+        if ($isLate) { Stop-Operation 'timed-out' "timed out waiting to $Action VM ${Name}: $status; the cluster keeps trying" $next }
         Start-Sleep -Milliseconds 250
     }
 }
@@ -653,7 +658,7 @@ function New-SanctumVM {
 function Start-SanctumVM {
     <#
     .SYNOPSIS
-    Starts a VM, and waits until it runs.
+    Starts a VM, and waits until it runs. If no node can run it, the command fails, but the start stays pending until Stop-SanctumVM.
     .EXAMPLE
     Get-SanctumVM web* | Start-SanctumVM
     #>
@@ -670,7 +675,8 @@ function Start-SanctumVM {
             # The request also accepts roles that are not VMs.
             $null = Read-Machine $Name
             $null = Invoke-Api POST 'cluster', 'roles', $Name, 'start'
-            $machine = Wait-Machine $Name 'start' { $args[0].state -in 'online', 'paused' } { $args[0].state -eq 'failed' }
+            $cannotRun = { $args[0].state -eq 'failed' -or $args[0].why -like 'no node can run*' }
+            $machine = Wait-Machine $Name 'start' { $args[0].state -in 'online', 'paused' } $cannotRun
             if ($machine.state -eq 'paused') { Stop-Operation 'refused' "VM $Name is paused" "run ``sanctum vm resume $Name``" }
             ConvertTo-VM $machine
         }
