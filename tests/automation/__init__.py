@@ -1,0 +1,1 @@
+"""The Ansible collection and the PowerShell module."""

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 70] = [
+const PACKAGES: [&str; 76] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -87,6 +87,12 @@ const PACKAGES: [&str; 70] = [
     "libguestfs-xfs",
     "lvm2",
     "ntfs-3g",
+    "ansible-core",
+    "ansible-lint",
+    "python3-tomlkit",
+    "python3-cryptography",
+    "dropbear-bin",
+    "openssh-client",
 ];
 
 /// What only measurements run.

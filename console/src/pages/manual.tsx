@@ -38,6 +38,7 @@ const CONTENTS = {
     ["alerts", "Alerts", "mail, syslog, chat services and webhooks"],
     ["users", "Users and sign-in", "roles, API tokens, directories and two-factor authentication"],
     ["ansible", "Ansible", "a playbook that builds a site, and modules for daily work"],
+    ["powershell", "PowerShell", "a module for LUNs, snapshots, VMs and health"],
     ["recovery", "Backup and recovery", "rebuilding a host or a cluster"],
     ["troubleshooting", "Troubleshooting", "diagnostic tools and common errors"],
     ["performance", "Performance", "measurements and how to repeat them"],

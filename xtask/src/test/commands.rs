@@ -85,6 +85,15 @@ pub(super) fn mypy(root: &Path) -> Result<Command> {
     Ok(command)
 }
 
+/// Ansible's own modules are not in the tests' Python environment.
+pub(super) fn mypy_of_ansible(root: &Path) -> Command {
+    let words = "mypy --strict --explicit-package-bases --ignore-missing-imports integrations/ansible/plugins";
+    let mut command = python_module(root, words);
+    command.env("MYPYPATH", root.join("integrations/ansible"));
+    command.env("MYPY_CACHE_DIR", target_dir(root).join("mypy-ansible"));
+    command
+}
+
 /// The same command, using only idle processor time.
 ///
 /// Linux may divide processor time between sessions first (autogroup), and every server under test has its own

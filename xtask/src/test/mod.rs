@@ -47,7 +47,16 @@ pub(crate) struct Test {
 impl Test {
     /// The checks that run no test and change nothing.
     pub(crate) fn verify() -> Self {
-        let only = ["fmt", "tidy", "licences", "ruff", "mypy", "clippy", "pages"];
+        let only = [
+            "fmt",
+            "tidy",
+            "licences",
+            "ruff",
+            "mypy",
+            "mypy-ansible",
+            "clippy",
+            "pages",
+        ];
         Self {
             only: only.map(str::to_owned).to_vec(),
             no_packages: true,

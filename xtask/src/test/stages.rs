@@ -17,7 +17,7 @@ use crate::tidy;
 use crate::workspace::target_dir;
 
 /// The Python suites, in the order in which they start: long files first, so that no worker finishes late.
-pub(super) const SUITES: [&str; 27] = [
+pub(super) const SUITES: [&str; 28] = [
     "storage",
     "branch",
     "cluster",
@@ -25,6 +25,7 @@ pub(super) const SUITES: [&str; 27] = [
     "vms",
     "ceph",
     "manual",
+    "automation",
     "shares",
     "snapshots",
     "backup",
@@ -111,7 +112,16 @@ pub(super) const SCHEDULE: [Phase; 3] = [
     Phase {
         foreground: &[UNIT, LONG_UNIT, SIMULATION, WIRE_FALLBACK, FALLBACK],
         background: &[
-            TIDY, CLIPPY, DOC, PAGES, FMT, LICENCES, RUFF, MYPY, TYPESCRIPT,
+            TIDY,
+            CLIPPY,
+            DOC,
+            PAGES,
+            FMT,
+            LICENCES,
+            RUFF,
+            MYPY,
+            ANSIBLE_TYPES,
+            TYPESCRIPT,
         ],
     },
     // These tests do not use the disk, so at idle priority they delay no case.
@@ -181,7 +191,12 @@ const RUFF: Stage = Stage {
     about: "lints of the Python files that tests/ruff.toml does not exempt",
     minutes: 5,
     needs: &[Need::Python],
-    work: Work::Check(|plan| Ok(python_module(plan.root, "ruff check --no-cache tests"))),
+    work: Work::Check(|plan| {
+        Ok(python_module(
+            plan.root,
+            "ruff check --no-cache tests integrations",
+        ))
+    }),
 };
 
 const MYPY: Stage = Stage {
@@ -190,6 +205,13 @@ const MYPY: Stage = Stage {
     minutes: 10,
     needs: &[Need::Python],
     work: Work::Check(|plan| commands::mypy(plan.root)),
+};
+
+const ANSIBLE_TYPES: Stage = Stage {
+    name: "mypy-ansible",
+    about: "types of the Ansible collection",
+    work: Work::Check(|plan| Ok(commands::mypy_of_ansible(plan.root))),
+    ..MYPY
 };
 
 const TYPESCRIPT: Stage = Stage {

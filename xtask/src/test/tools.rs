@@ -13,7 +13,11 @@ use crate::{console, packages, process};
 
 const NEXTEST_VERSION: &str = "0.9.143";
 const DENY_VERSION: &str = "0.19.0";
-const BACKUP_PEERS: [&str; 2] = ["rclone=1.73.3", "restic=0.18.1"];
+/// Programs that Debian 12 lacks, by their directory in `target`. Its rclone has no S3 server.
+const CONDA: [(&str, &[&str]); 2] = [
+    ("backup-peers", &["rclone=1.73.3", "restic=0.18.1"]),
+    ("powershell", &["powershell=7.6.6"]),
+];
 const INSTALL_TIME_MAX: Duration = Duration::from_mins(30);
 
 /// What a stage needs besides Rust.
@@ -31,7 +35,7 @@ pub(super) fn install(root: &Path, needs: &[Need], debian: bool) -> Result<()> {
     // First, because the others may use these packages.
     if debian && needs.contains(&Need::Debian) {
         packages::install(&[])?;
-        install_backup_peers(root);
+        install_conda_programs(root);
     }
     let one = |need| match need {
         Need::Debian => Ok(()),
@@ -81,14 +85,13 @@ fn install_cargo_deny(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Debian 12's rclone has no S3 server. Without micromamba, the tests that need these versions are skipped.
-fn install_backup_peers(root: &Path) {
-    let prefix = target_dir(root).join("backup-peers");
-    if !prefix.join("bin/rclone").exists() && !succeeds(conda_create(&prefix).args(BACKUP_PEERS)) {
-        println!(
-            "cannot install {} with micromamba",
-            BACKUP_PEERS.join(" and ")
-        );
+/// Without micromamba, the tests that need these programs are skipped.
+fn install_conda_programs(root: &Path) {
+    for (directory, packages) in CONDA {
+        let prefix = target_dir(root).join(directory);
+        if !prefix.join("bin").exists() && !succeeds(conda_create(&prefix).args(packages)) {
+            println!("cannot install {} with micromamba", packages.join(" and "));
+        }
     }
 }
 
