@@ -22,6 +22,8 @@ from manual.site import PASSWORD, Site
 SOURCE = ROOT / "integrations/ansible"
 PACKAGE = "ansible_collections.sanctum.sanctum"
 SECONDS = 240
+#: An option that is set to null. `None` omits the option.
+NULL = object()
 
 _CONFIG = """[defaults]
 interpreter_python = /usr/bin/python3
@@ -41,9 +43,10 @@ class Modules:
         """The module's result."""
         python = ["env", f"PYTHONPATH={self._collections}", "/usr/bin/python3"]
         arguments = self._defaults | options | {"_ansible_check_mode": check, "_ansible_diff": True}
+        arguments = {key: None if one is NULL else one for key, one in arguments.items() if one is not None}
         done = subprocess.run(
             self._words([*python, "-m", f"{PACKAGE}.plugins.modules.{module}"]),
-            input=json.dumps({"ANSIBLE_MODULE_ARGS": {key: one for key, one in arguments.items() if one is not None}}),
+            input=json.dumps({"ANSIBLE_MODULE_ARGS": arguments}),
             capture_output=True,
             text=True,
             timeout=SECONDS,

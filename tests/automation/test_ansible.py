@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from automation.ansible_tools import SECONDS, SOURCE, Desk, Modules, changes, mock_san
+from automation.ansible_tools import NULL, SECONDS, SOURCE, Desk, Modules, changes, mock_san
 from harness import ports, wait
 from harness.model import MIB
 from manual import pages
@@ -124,6 +124,26 @@ def test_a_lun_changes_and_keeps_its_data(modules, server):
     assert not modules.run("lun", name="data?x", state="absent", delete_data=True)["changed"]
     assert sanctum(server, "status")["generation"] == revision
 
+    target = {"name": diff["after"]["target"]}
+    rules = [
+        {"action": "allow", "initiator": INITIATOR, "network": "127.0.0.1/32", "luns": [{"lun": 0, "mapped_lun": 1}]}
+    ]
+    rules.append({"action": "allow", "initiator": "iqn.2026-11.test:two"})
+    assert modules.run("settings", settings={"iscsi": {"target": [target | {"access": rules}]}})["changed"]
+    assert "give both" in modules.refusal("lun", name="data", initiators=[INITIATOR])
+    assert "rule" in modules.refusal("lun", name="data", state="absent")
+    server.cli.run("access", "remove", "data", "1")
+
+    assert not modules.run("settings", settings={"iscsi": {"chap": [], "target": [target | {"lun": []}]}})["changed"]
+    no_chap = {"chap": None, "target": [target | {"authentication": None}]}
+    assert "stored secrets" in modules.refusal("settings", check=True, settings={"iscsi": no_chap})
+    server.cli.run("device", "create", "ram", "memory", "--size=1M")
+    second = target | {"lun": [{"number": 1, "device": "memory"}]}
+    assert modules.run("settings", settings={"iscsi": {"target": [second]}})["changed"]
+    assert "not an image" in modules.refusal("lun", name="memory", state="absent", delete_data=True)
+    assert modules.run("lun", name="memory", state="absent")["changed"] and server.cli.device("data")["lun"]
+    server.cli.remove_device("memory", delete_file=False)
+
     modules.converge("lun", name="data", state="absent")
     assert server.cli.targets() == []
     assert modules.converge("lun", **lun)["lun"]["chap_users"] == ["one"]
@@ -149,6 +169,9 @@ def test_snapshots_schedules_and_facts(modules, server):
     assert modules.run("lun", name="logs", size="1M", networks=["127.0.0.0/8"])["changed"]
     snapshot = {"name": "first", "lun": "logs"}
     modules.converge("snapshot", **snapshot)
+    delete = {"name": "logs", "state": "absent", "delete_data": True}
+    assert "has snapshots" in modules.refusal("lun", check=True, **delete)
+    assert "null" in modules.refusal("snapshot", name="first", vm=NULL, state="absent")
     assert "delete_data" in modules.refusal("snapshot", **snapshot, state="absent")
     assert "logs&x=1 does not exist" in modules.refusal("snapshot", name="first", lun="logs&x=1", state="absent")
 
@@ -158,12 +181,14 @@ def test_snapshots_schedules_and_facts(modules, server):
     assert (changed["at"], changed["keep"]["daily"], changed["paused"]) == ("01:30", 7, True)
     # YAML reads an unquoted 13:30 as this number.
     assert "quotes" in modules.refusal("schedule", **schedule, at=810)
-    modules.converge("schedule", **schedule, state="absent")
+    assert "null" in modules.refusal("schedule", name="often", vms=NULL, state="absent")
 
     facts = modules.run("facts")["ansible_facts"]["sanctum"]
-    assert ([one["name"] for one in facts["snapshots"]], facts["schedules"]) == (["first"], [])
+    assert ([one["name"] for one in facts["snapshots"]], len(facts["schedules"])) == (["first"], 1)
     modules.converge("snapshot", **snapshot, state="absent", delete_data=True)
-    assert modules.run("lun", name="logs", state="absent", delete_data=True)["changed"]
+    assert "schedule often" in modules.refusal("lun", check=True, **delete)
+    modules.converge("schedule", **schedule, state="absent")
+    assert modules.run("lun", **delete)["changed"]
 
 
 def test_settings_are_merged(modules, server):
@@ -191,6 +216,8 @@ def test_https_verifies_the_server(home, modules, server, tmp_path):
     pins = ["0" * 64, sanctum(server, "host", "show")["fingerprint"].upper()]
     assert token not in json.dumps(result := remote.run("facts", api_fingerprints=pins))
     assert result["ansible_facts"]["sanctum"]["status"]["role"] == "san"
+    # The invalid site_host keeps a request from reaching the default socket.
+    assert "needs api_url" in remote.refusal("lun", api_url=NULL, name="a", site_host="..")
     assert "cannot trust" in remote.refusal("facts")
     assert "not in api_fingerprints" in remote.refusal("facts", api_fingerprints=pins[:1])
     assert "https://" in remote.refusal("facts", api_url=f"http://127.0.0.1:{port}")
@@ -238,7 +265,7 @@ def task(state, version=1, **more):
         ),
         (task("cancelled"), "ended as cancelled"),
         (task("running"), "no progress for 1 s"),
-        (task("done", uuid="other"), "unknown"),
+        (task("done", uuid="other"), "another node"),
         ((404, {"code": "not-found", "what": "no such task"}), "unknown: no such task"),
         (task("done"), "after the change, it does not exist"),
     ],

@@ -139,6 +139,7 @@ def test_the_manuals_examples_run_as_printed(context, pwsh):
             Get-SanctumSnapshot before-rollback-* -VM web | Remove-SanctumSnapshot -Confirm:$false -Verbose
             $huge = New-SanctumVM huge -DiskSize 64MB -Memory 1TB -OS Linux -Pool main
             Connect-Sanctum node1 -Token $token -Fingerprint $env:KEY -TimeoutSec 2
+            Fails othersan { $lun | Resize-SanctumLun -Size 30GB }
             Fails nosan { Get-SanctumLun }
             Fails huge { $huge | Start-SanctumVM }
             """,
@@ -168,6 +169,7 @@ def test_the_manuals_examples_run_as_printed(context, pwsh):
         assert sorted(seen["moved"]) == ["node1", "node2"]
         assert "it is running" in seen["running"] and "node9 does not exist" in seen["nowhere"]
         assert "-San" in seen["nosan"] and re.match("failed,.*not enough memory", seen["huge"])
+        assert "another connection" in seen["othersan"]
         assert seen["unchanged"] == ["spare online", "web offline"]
 
 
@@ -176,6 +178,7 @@ def test_whatif_confirmation_and_errors(context, pwsh, san):
     san.cli.run("snapshot", "create", "data", "one", "--yes")
     odd = "Büro 日本 #1?a=b&c%2F"
     san.cli.run("device", "create", "image", odd, "--size=8M")
+    san.cli.run("schedule", "create", "yearly", "data", "--every=year", "--paused=true", "--yes")
     before = san.cli.settings()["generation"]
     seen = pwsh(
         CONNECT
@@ -199,6 +202,8 @@ def test_whatif_confirmation_and_errors(context, pwsh, san):
         Fails slash { Remove-SanctumLun 'x/../data' }
         Fails shrink { Resize-SanctumLun data -Size 4MB }
         Fails missing { Get-SanctumLun nothing; Get-SanctumLun nothing*; Get-SanctumSnapshot -Lun nothing }
+        Fails exact { Get-SanctumLun DATA; Get-SanctumLun 'dat[a]' }
+        Fails target { New-SanctumLun never -Size 8MB -Target nothing }
         Fails vms { Get-SanctumVM }
         Resize-SanctumLun nothing -Size 1MB -ErrorAction SilentlyContinue
         Note status $?
@@ -213,6 +218,12 @@ def test_whatif_confirmation_and_errors(context, pwsh, san):
         $new = New-SanctumLun 'Größe 1' -Size 8MB -Network 127.0.0.0/8
         Note new $new
         $new | Remove-SanctumLun -DeleteData
+
+        Remove-SanctumSnapshot one -Lun data
+        Fails scheduled { Remove-SanctumLun data -DeleteData }
+        $old = (Get-SanctumLun data), (New-SanctumSnapshot one -Lun data)
+        Connect-Sanctum $env:SERVER.Replace('localhost', '127.0.0.1') -Token (Read-Host) -Fingerprint $env:KEY
+        Fails foreign { $old[0] | Remove-SanctumLun; $old[1] | Remove-SanctumSnapshot }
         """,
         ODD=odd,
         **san.login,
@@ -224,6 +235,8 @@ def test_whatif_confirmation_and_errors(context, pwsh, san):
     assert seen["dots"].startswith("invalid-request") and "x/../data" in seen["slash"]
     assert "shrink" in seen["shrink"] and "\nNext step: " in seen["shrink"]
     assert seen["missing"].count("not-found,") == 2 and seen["vms"]
+    assert seen["exact"].count("not-found,") == 2 and "target nothing does not exist" in seen["target"]
+    assert "schedule yearly uses it" in seen["scheduled"] and seen["foreign"].count("another connection") == 2
     assert (seen["status"], seen["stopped"]) == (False, True)
     assert seen["continues"].count("already-exists,") == 1
     assert (seen["snapshot"], seen["odd"]) == ("two-words", [odd, odd])
@@ -243,6 +256,13 @@ def test_the_server_is_verified_and_the_token_stays_secret(context, pwsh, san):
         Connect-Sanctum "https://$env:SERVER/" -Token (Read-Host) -Fingerprint ('0' * 64), $env:KEY.ToUpper() -Verbose -Debug
         Fails wrong { Connect-Sanctum $env:SERVER -Token (Read-Host) -Fingerprint ('0' * 64) }
         Fails after { Get-SanctumLun }
+        Fails invalid {
+            foreach ($bad in @{ Token = $null }, @{ Token = 'text' }, @{ Token = Read-Host; Fingerprint = 'x' }) {
+                Connect-Sanctum $env:SERVER -Token (Read-Host) -Fingerprint $env:KEY
+                Connect-Sanctum $env:SERVER @bad
+                Get-SanctumLun
+            }
+        }
         Fails untrusted { Connect-Sanctum $env:SERVER -Token (Read-Host) }
         Fails http { Connect-Sanctum "http://$env:SERVER" -Token (Read-Host) }
         foreach ($case in @{ unknown = 'x'; broken = "`nx" }.GetEnumerator()) {
@@ -258,6 +278,7 @@ def test_the_server_is_verified_and_the_token_stays_secret(context, pwsh, san):
     assert seen["wrong"].startswith("untrusted,") and san.login["KEY"] in seen["wrong"]
     assert seen["after"].startswith("not-connected,") and "does not trust" in seen["untrusted"]
     assert seen["http"].startswith("invalid-request,") and seen["unknown"].startswith("unauthorized,")
+    assert re.findall("^([a-z-]+),", seen["invalid"], re.MULTILINE) == ["invalid-request", "not-connected"] * 3
     assert "invalid characters" in seen["broken"]
 
     san.cli.apply(san.cli.settings()["text"].replace("[service]", settings))
@@ -320,13 +341,14 @@ def test_work_that_does_not_complete_is_an_error(context, pwsh):
         "failed": {"state": "failed", "problem": problem},
         "cancelled": {"state": "cancelled"},
         "stalled": {"state": "running"},
+        "other": {"state": "done", "uuid": "other"},
     }
     pause = threading.Event()
 
     def respond(path):
         if match := re.fullmatch(r"devices/(\w+)/snapshots/s/rollback|tasks/(\w+)\?after=(\d+)", path):
             name = match[1] or match[2]
-            task = {"id": name, "what": "roll back", "state": "running", "version": 0, "done": 1, "total": 2}
+            task = {"id": name, "uuid": "u", "what": "roll back", "state": "running", "version": 0, "done": 1, "total": 2}
             if match[1]:
                 return {"proxy": (502, "<html>"), "page": (200, "<html>"), "moved": (302, "")}.get(name, (200, task))
             if name == "slow":
@@ -347,7 +369,7 @@ def test_work_that_does_not_complete_is_an_error(context, pwsh):
         seen = pwsh(
             """
             Connect-Sanctum $env:SERVER -Token (Read-Host) -TimeoutSec 1
-            foreach ($name in -split 'slow failed cancelled stalled lost proxy page moved') {
+            foreach ($name in -split 'slow failed cancelled stalled other lost proxy page moved') {
                 Fails $name { Restore-SanctumSnapshot s -Lun $name -Confirm:$false }
             }
             Fails vm { Start-SanctumVM vm }
@@ -361,6 +383,7 @@ def test_work_that_does_not_complete_is_an_error(context, pwsh):
     assert seen["failed"] == "no-space,Restore-SanctumSnapshot: the disk is full\nerrno 28\nNext step: free some space"
     assert seen["cancelled"].startswith("cancelled,") and "the task continues" in seen["stalled"]
     assert "the result is unknown" in seen["lost"] and "sanctum task show lost" in seen["lost"]
+    assert "the response came from another node" in seen["other"]
     assert all(seen[name].startswith("invalid-response,") for name in ("proxy", "page", "moved"))
     assert seen["vm"].startswith("timed-out,") and "waiting for its disk" in seen["vm"]
     assert seen["busy"].startswith("failed,") and "did not converge" in seen["busy"]

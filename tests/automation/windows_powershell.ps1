@@ -36,9 +36,9 @@ $types = -split '
     bool cultureinfo datetime int long object pscredential pscustomobject psobject scriptblock securestring string switch type
     Diagnostics.Stopwatch Environment InvalidOperationException IO.File Management.Automation.ErrorRecord Math Net.NetworkCredential
     Sanctum.Client Uri WildcardPattern
-    CmdletBinding OutputType Parameter PSTypeName SupportsWildcards ValidateNotNullOrEmpty ValidatePattern ValidateRange ValidateSet'
+    CmdletBinding OutputType Parameter PSTypeName SupportsWildcards ValidateNotNullOrEmpty ValidateRange ValidateSet'
 $members = -split '
-    Ceiling ContainsKey ContainsWildcardCharacters EscapeDataString GetNetworkCredential GetVariableValue Insert InvariantCulture
+    Ceiling ContainsKey EscapeDataString GetNetworkCredential GetVariableValue Insert InvariantCulture
     Min new NewLine ReadAllText Restart Send ShouldProcess Split StartNew ToLocalTime ToLowerInvariant ToString Trim
     UnescapeDataString UtcNow WriteError'
 $attributeArguments = -split 'ConfirmImpact DefaultParameterSetName Mandatory ParameterSetName Position SupportsShouldProcess ValueFromPipeline'

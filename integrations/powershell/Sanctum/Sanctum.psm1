@@ -55,7 +55,7 @@ function Invoke-Operation([scriptblock] $Operation) {
     if (-not $bound.ContainsKey('Confirm')) { $ConfirmPreference = $PSCmdlet.GetVariableValue('ConfirmPreference') }
     if (-not $bound.ContainsKey('ErrorAction')) { $ErrorActionPreference = $PSCmdlet.GetVariableValue('ErrorActionPreference') }
     try {
-        $output = & { $ErrorActionPreference = 'Stop'; & $Operation }
+        $output = & { $ErrorActionPreference = 'Stop'; Assert-Origin $bound['InputObject']; & $Operation }
     }
     catch {
         $id = $_.FullyQualifiedErrorId
@@ -69,6 +69,16 @@ function Invoke-Operation([scriptblock] $Operation) {
 function Get-Connection {
     if (-not $script:Connection) { Stop-Operation 'not-connected' 'not connected to Sanctum' 'run Connect-Sanctum' }
     $script:Connection
+}
+
+# Refuses an object from another connection, where its name means another object. VMs and their snapshots have no San.
+function Assert-Origin($Object) {
+    if (-not $Object) { return }
+    $link = Get-Connection
+    if ($Object.Server -ne $link.Server -or ($null -ne $Object.San -and $Object.San -ne $link.San)) {
+        $origin = "$($Object.Server)$(if ($Object.San) { " -San $($Object.San)" })"
+        Stop-Operation 'refused' "$($Object.Name) came from another connection" "run Connect-Sanctum $origin, or get the object again"
+    }
 }
 
 function Confirm-Change([string] $Object, [string] $Action) {
@@ -119,9 +129,11 @@ function Wait-Task($Task, [switch] $San) {
             }
             $percent = if ($Task.total) { [Math]::Min(100.0, 100.0 * $Task.done / $Task.total) } else { -1 }
             Write-Progress -Activity 'Sanctum' -Status $Task.what -PercentComplete $percent
-            $version = $Task.version
+            $version, $uuid, $what = $Task.version, $Task.uuid, $Task.what
             try { $Task = Invoke-Api GET 'tasks', $Task.id -Query "?after=$version" -San:$San }
             catch { Stop-Operation 'no-response' "$($Task.what): the result is unknown: $($_.Exception.Message -replace '\r?\n.*')" $next }
+            # Task numbers are local to a node, and a site's address can move to another node.
+            if ($Task.uuid -ne $uuid) { Stop-Operation 'no-response' "${what}: the result is unknown: the response came from another node" $next }
             if ($Task.version -ne $version) { $idle.Restart() }
         }
     }
@@ -132,15 +144,13 @@ function Wait-Task($Task, [switch] $San) {
     Stop-Operation $Task.state "$($Task.what): $($Task.state)" $next
 }
 
-# Filters objects by name. As in other Get commands, only a name without wildcards must exist.
+# Filters objects by name. As in other Get commands, only a name without * or ? must exist.
 function Select-Name([object[]] $Objects, [string] $Pattern, [string] $Noun) {
     # An exact match selects only itself, because names can differ in case alone and can contain brackets.
     $found = @($Objects | Where-Object { $_.Name -ceq $Pattern })
-    if (-not $found) { $found = @($Objects | Where-Object { $_ -and $_.Name -like $Pattern }) }
-    if (-not $found -and -not [WildcardPattern]::ContainsWildcardCharacters($Pattern)) {
-        Stop-Operation 'not-found' "$Noun $Pattern does not exist" 'omit -Name to list all'
-    }
-    $found
+    if ($found) { return $found }
+    if ($Pattern -notmatch '[*?]') { Stop-Operation 'not-found' "$Noun $Pattern does not exist" 'omit -Name to list all' }
+    $Objects | Where-Object { $_ -and $_.Name -like $Pattern }
 }
 
 #endregion
@@ -153,7 +163,7 @@ function Connect-Sanctum {
     .PARAMETER Server
     Host name or address, optionally with a port. The default port is 7260.
     .PARAMETER Token
-    API token, from `sanctum token create`.
+    API token from `sanctum token create`, as a SecureString.
     .PARAMETER Fingerprint
     Accepted key fingerprints, from `sanctum host show`. Without any, this computer must trust the server's certificate.
     .PARAMETER San
@@ -165,15 +175,20 @@ function Connect-Sanctum {
     #>
     [CmdletBinding()]
     param(
-        [Parameter(Mandatory, Position = 0)] [string] $Server,
-        [Parameter(Mandatory)] [securestring] $Token,
-        [ValidatePattern('^\s*([0-9a-f]{2}:?){32}\s*$')] [string[]] $Fingerprint = @(),
-        [ValidateNotNullOrEmpty()] [string] $San,
-        [ValidateRange(1, 86400)] [int] $TimeoutSec = 600
+        [Parameter(Position = 0)] [string] $Server,
+        $Token,
+        [string[]] $Fingerprint = @(),
+        [string] $San,
+        [int] $TimeoutSec = 600
     )
-    # After a failure, later commands must not go to the previous server.
+    # After a failure, later commands must not go to the previous server. A validation attribute would fail before this line.
     $script:Connection = $null
     Invoke-Operation {
+        if (-not ($Token -is [securestring])) { Stop-Operation 'invalid-request' 'invalid -Token' 'give the API token as a SecureString' }
+        if (-not $San -and $PSCmdlet.MyInvocation.BoundParameters.ContainsKey('San')) {
+            Stop-Operation 'invalid-request' '-San is empty' 'give a host name, or omit -San'
+        }
+        if ($TimeoutSec -lt 1) { Stop-Operation 'invalid-request' "invalid -TimeoutSec $TimeoutSec" 'give 1 or more' }
         $address = $Server.Trim() -replace '^https://' -replace '/$'
         if ($address -match '^[0-9a-f]*:[0-9a-f]*:[0-9a-f:.]*$') { $address = "[$address]" }
         if ($address -notmatch '^([\w.-]+|\[[0-9a-f:.]+\])(:\d{1,5})?$') {
@@ -181,6 +196,9 @@ function Connect-Sanctum {
         }
         if ($address -notmatch ':\d+$') { $address += ':7260' }
         [string[]] $keys = @($Fingerprint | ForEach-Object { ($_ -replace '[:\s]').ToLowerInvariant() })
+        if (@($keys -notmatch '^[0-9a-f]{64}$').Count) {
+            Stop-Operation 'invalid-request' 'invalid -Fingerprint' 'copy it from `sanctum host show`'
+        }
         $link = @{ Server = $address; San = $San; TimeoutSec = $TimeoutSec; Client = [Sanctum.Client]::new($Token, $keys) }
         $link.Role = (Invoke-Api GET 'status' -San -Link $link).role
         $script:Connection = $link
@@ -242,6 +260,8 @@ function ConvertTo-Lun($Device) {
         Path       = $Device.path
         Serial     = $Device.live.serial
         Clustered  = [bool] $Device.live.cluster
+        Server     = $script:Connection.Server
+        San        = $script:Connection.San
     }
     $lun.PSObject.TypeNames.Insert(1, 'Sanctum.SnapshotSource')
     $lun
@@ -294,7 +314,8 @@ function New-SanctumLun {
         $targets = @(Invoke-Api GET 'targets' -San)
         if ($Target) {
             $found = @($targets | Where-Object { $_.name -eq $Target -or $_.alias -eq $Target })
-            if ($found.Count -ne 1) { Stop-Operation 'not-found' "$($found.Count) targets are named $Target" 'give the IQN of an existing target' }
+            if (-not $found) { Stop-Operation 'not-found' "target $Target does not exist" 'omit -Target to create a new target' }
+            if ($found.Count -ne 1) { Stop-Operation 'not-found' "$($found.Count) targets are named $Target" 'give the IQN of the target' }
             $body.target = $found[0].name
         }
         else {
@@ -350,7 +371,7 @@ function Remove-SanctumLun {
     .SYNOPSIS
     Removes a LUN from its target. The target, the device and its data are kept.
     .PARAMETER DeleteData
-    Also deletes the device and its image file. The device must have no snapshots.
+    Also deletes the device and its image file. The device must have no snapshots, and be in no schedule.
     .EXAMPLE
     Get-SanctumLun test-* | Remove-SanctumLun -DeleteData -WhatIf
     #>
@@ -379,6 +400,9 @@ function Remove-SanctumLun {
             if ($DeleteData -and (Read-Snapshot 'LUN' $Name)) {
                 Stop-Operation 'in-use' "cannot delete LUN ${Name}: it has snapshots" 'delete them first with Remove-SanctumSnapshot'
             }
+            if ($DeleteData -and ($users = @(Invoke-Api GET 'schedules' -San | Where-Object { $_.schedule.devices -ccontains $Name }))) {
+                Stop-Operation 'in-use' "cannot delete LUN ${Name}: schedule $($users[0].schedule.name) uses it" 'change or delete the schedule first'
+            }
             $action = if ($DeleteData) { 'Remove, and delete the data' } else { 'Remove, and keep the data' }
             if (-not (Confirm-Change "LUN $Name" $action)) { return }
             if ($lun.Target) {
@@ -388,7 +412,8 @@ function Remove-SanctumLun {
             try { $null = Invoke-Api DELETE 'devices', $Name -Query "?delete_file=true&expect=$revision" -San }
             catch {
                 if (-not $lun.Target) { throw }
-                Stop-Operation $_.FullyQualifiedErrorId "LUN $($lun.Number) of $($lun.Target) was removed, but: $($_.Exception.Message)"
+                Stop-Operation $_.FullyQualifiedErrorId (
+                    "LUN $($lun.Number) of $($lun.Target) was removed, but device $Name was not deleted: $($_.Exception.Message)")
             }
         }
     }
@@ -424,6 +449,8 @@ function Read-Snapshot([string] $Type, [string] $Source) {
             Problem     = if ($Type -eq 'LUN') { $snapshot.reason } else { $snapshot.problem }
             Consistency = $snapshot.consistency
             Schedule    = $snapshot.schedule
+            Server      = $script:Connection.Server
+            San         = if ($Type -eq 'LUN') { $script:Connection.San } else { $null }
         }
     }
 }
@@ -554,6 +581,7 @@ function ConvertTo-VM($Machine) {
         Disks          = @($Machine.disks)
         Tags           = @($Machine.tags | Where-Object { $_ })
         Notes          = $Machine.notes
+        Server         = $script:Connection.Server
     }
     $vm.PSObject.TypeNames.Insert(1, 'Sanctum.SnapshotSource')
     $vm

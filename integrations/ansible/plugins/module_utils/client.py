@@ -177,7 +177,7 @@ class Client:
                     raise Error(f"the outcome of {name} is unknown: {error}") from error
             # Task numbers are local to a node, and a site's address can move to another node.
             if task["uuid"] != uuid:
-                raise Error(f"the outcome of {name} is unknown: another host has answered")
+                raise Error(f"the outcome of {name} is unknown: the response came from another node")
             return task["state"] != "running", task["version"]
 
         self.wait(name, poll)

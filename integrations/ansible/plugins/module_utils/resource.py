@@ -27,11 +27,14 @@ def given(values: State) -> State:
 def ansible_module(options: State, **rules: Any) -> AnsibleModule:
     """A module with the connection options and its own `options`."""
     exclusive = [("api_url", "api_socket"), ("api_fingerprints", "api_ca_path"), *rules.pop("mutually_exclusive", [])]
-    # A token without a URL must not send the request to the local host.
-    together = [("api_url", "api_token")]
-    return AnsibleModule(
-        OPTIONS | options, supports_check_mode=True, mutually_exclusive=exclusive, required_together=together, **rules
-    )
+    module = AnsibleModule(OPTIONS | options, supports_check_mode=True, mutually_exclusive=exclusive, **rules)
+    # Ansible's own rules count a null option as given. The request would then reach another host or object.
+    if module.params["api_token"] is not None and module.params["api_url"] is None:
+        module.fail_json(msg="api_token needs api_url")
+    for keys in rules.get("required_one_of", []):
+        if all(module.params[key] is None for key in keys):
+            module.fail_json(msg=f"{' or '.join(keys)} must have a value other than null")
+    return module
 
 
 class Resource:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ipaddress import ip_network
 
+from ..module_utils.client import Error
 from ..module_utils.resource import DELETE_DATA, NAME, STATE, Resource, State, ansible_module, given, run
 
 DOCUMENTATION = """
@@ -18,12 +19,16 @@ options:
     type: str
     required: true
   state:
-    description: C(absent) removes the LUN, and its target if that has no other LUN. The device keeps its data.
+    description:
+      - C(absent) deletes the LUN, and its target and access rules if the target has no other LUN.
+      - The device keeps its data, and a later C(present) serves that data to the initiators then listed.
     type: str
     choices: [present, absent]
     default: present
   delete_data:
-    description: With I(state=absent), also delete the device and its image file.
+    description:
+      - With I(state=absent), also delete the device and its image file.
+      - The device must be an image, have no snapshots, and be in no schedule.
     type: bool
     default: false
   size:
@@ -112,6 +117,12 @@ class Lun(Resource):
             if not all(lists.values()):
                 raise self.refuse("initiators and networks must not be empty lists")
             old = current.get("access", [])
+            # The omitted list comes from the old rules, so they must pair every initiator with every network.
+            pairs = {(rule.get("initiator"), rule.get("network")) for rule in old}
+            nets = {net for _, net in pairs}
+            is_product = len(pairs) == len({one for one, _ in pairs}) * len(nets)
+            if len(lists) == 1 and (not is_product or (None in nets and len(nets) > 1)):
+                raise self.refuse("its access rules differ in their networks; give both initiators and networks")
             initiators = [one.strip().lower() for one in lists.get("initiators", _values(old, "initiator"))]
             try:
                 networks = [str(ip_network(one)) for one in lists.get("networks", _values(old, "network"))]
@@ -149,6 +160,16 @@ class Lun(Resource):
     def check_delete(self, current: State) -> None:
         if (self.device.get("live") or {}).get("cluster"):
             raise self.refuse("a failover cluster uses it; run `sanctum cluster disk remove` first")
+        if not self.options["delete_data"]:
+            return
+        if self.device["kind"] != "image":
+            raise self.refuse("its device is not an image file; omit delete_data")
+        # The service checks these only when it deletes the device, after the LUN has gone offline.
+        if self.api.get(["snapshots"], device=self.name):
+            raise self.refuse("it has snapshots; delete them first")
+        for one in self.api.get(["schedules"]):
+            if self.name in one["schedule"].get("devices", []):
+                raise self.refuse(f"schedule {one['schedule']['name']} uses it; change or delete the schedule first")
 
     def create(self, wanted: State) -> None:
         chap = {"user": self.options["chap_user"], "secret": self.options["chap_secret"] if self.new_account else None}
@@ -198,11 +219,17 @@ class Lun(Resource):
     def delete(self, current: State) -> None:
         revision = self.revision
         if self.target:
-            lun = ["luns", self.device["lun"]["number"]] if len(self.target["lun"]) > 1 else []
-            revision = self.api.change("DELETE", ["targets", current["target"], *lun], expect=revision)["generation"]
+            # Deleting only the target would skip the service's checks of the LUN.
+            path, number = ["targets", current["target"]], self.device["lun"]["number"]
+            revision = self.api.change("DELETE", [*path, "luns", number], expect=revision)["generation"]
+            if len(self.target["lun"]) == 1:
+                try:
+                    revision = self.api.change("DELETE", path, expect=revision)["generation"]
+                except Error as error:
+                    # A retry would no longer find the target, and would report success.
+                    raise self.refuse(f"it was removed, but target {path[1]} was not deleted: {error}") from error
         if self.options["delete_data"]:
-            has_file = "true" if self.device["kind"] == "image" else "false"
-            self.api.change("DELETE", ["devices", self.name], delete_file=has_file, expect=revision)
+            self.api.change("DELETE", ["devices", self.name], delete_file="true", expect=revision)
 
 
 def main() -> None:

@@ -14,8 +14,9 @@ module: settings
 short_description: Change the settings of a Sanctum service
 description:
   - Merges values into the settings document, and applies it as one revision. Other keys keep their values.
-  - Tables in a list, such as portals and alerts, are matched by C(name), and are added or changed but never removed.
-    Any other list is replaced. C(null) removes a key.
+  - Tables in a list, such as portals and alerts, are matched by C(name), CHAP accounts by C(user), and LUNs by
+    C(number). They are added or changed but never removed. Any other list is replaced. C(null) removes a key.
+  - A change that would delete a stored secret fails.
 requirements:
   - The Python package C(tomlkit)
 extends_documentation_fragment: sanctum.sanctum.api
@@ -40,27 +41,30 @@ EXAMPLES = """
           - {name: backup, address: 10.0.1.10}
 """
 
+#: The key that identifies a table in each list, where that key is not `name`.
+_IDENTIFIERS = {"chap": "user", "lun": "number"}
 
-def _is_named(value: object) -> bool:
-    return isinstance(value, list) and all(isinstance(item, dict) and "name" in item for item in value)
+
+def _all_have(value: object, key: str) -> bool:
+    return isinstance(value, list) and all(isinstance(item, dict) and key in item for item in value)
 
 
 def _merge(table: Any, values: State) -> None:
     for key, value in values.items():
-        old = table.get(key)
+        old, by = table.get(key), _IDENTIFIERS.get(key, "name")
         if value is None:
             table.pop(key, None)
         elif isinstance(value, dict):
             if not isinstance(old, dict):
                 table[key] = {}
             _merge(table[key], value)
-        elif old and _is_named(old):
-            if not _is_named(value):
-                raise Error(f"invalid setting {key}: give a list of tables, each with a name")
+        elif old and _all_have(old, by):
+            if not _all_have(value, by):
+                raise Error(f"invalid setting {key}: give a list of tables, each with a {by}")
             for item in value:
-                if all(one["name"] != item["name"] for one in old):
-                    old.append({"name": item["name"]})
-                _merge(next(one for one in old if one["name"] == item["name"]), item)
+                if all(one[by] != item[by] for one in old):
+                    old.append({by: item[by]})
+                _merge(next(one for one in old if one[by] == item[by]), item)
         elif old != value:
             table[key] = value
 
@@ -87,6 +91,10 @@ class Settings(Resource):
         # The service compares, because a value can have several spellings, and a default can be omitted.
         self.difference = self.api.request("POST", ["settings", "diff"], {"text": text})
         return {"text": text} if self.difference["changed"] else {}
+
+    def check(self, current: State, changes: State) -> None:
+        if secrets := ", ".join(self.difference.get("secrets_removed", [])):
+            raise Error(f"the change would delete stored secrets ({secrets}); make it with `sanctum settings apply`")
 
     def update(self, current: State, changes: State) -> None:
         applied = self.api.change("POST", ["settings", "apply"], changes, expect=self.revision)
