@@ -8,6 +8,7 @@ import socket
 import subprocess
 import threading
 import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
@@ -46,7 +47,7 @@ def test_rest_server_with_tls(tmp_path):
     request = (
         "req -x509 -newkey ed25519 -nodes -keyout key -out cert -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
     )
-    subprocess.run(["openssl", *request.split(), "-addext", "basicConstraints=CA:FALSE"], cwd=tmp_path, check=True)
+    subprocess.run(["openssl", *request.split()], cwd=tmp_path, check=True)
     path, ca = Repository.empty(tmp_path / "repository").path, (tmp_path / "cert").read_text()
     with rest_server(path, "--cert", f"{tmp_path}/cert", "--key", f"{tmp_path}/key") as url:
         life_cycle(Repository(path, destination=rest(url, ca=ca)))
@@ -235,3 +236,38 @@ def test_rate_limits(tmp_path, limit):
     start = time.monotonic()
     repository.backup(lun)
     assert time.monotonic() - start > 0.8
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "message"),
+    [
+        (400, "<Error><Code>Wrong</Code><Message>Bad.</Message><Region>eu-1</Region></Error>", r"Wrong: Bad \(region eu-1"),
+        (403, "<Error><Code>AccessDenied</Code><Message>Request has expired</Message></Error>", "Denied: .* has expired"),
+        (500, "write: no space left on device", "Full: .* is full"),
+        (
+            200,
+            '<ListBucketResult xmlns="http://doc.s3.amazonaws.com/2006-03-01"><IsTruncated>false</IsTruncated>'
+            "<Contents><Key>keys/a</Key></Contents></ListBucketResult>",
+            "has no sizes",
+        ),
+    ],
+    ids=["region", "clock", "full", "google"],
+)
+def test_the_reply_of_an_s3_server_is_understood(tmp_path, status, body, message):
+    """The last case is a listing in Google's namespace, which is read as far as its missing size."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response_only(status if status != 200 or "list-type" in self.path else 404)
+            self.end_headers()
+            self.wfile.write(body.encode())
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}/bucket"
+        s3 = {"S3": {"url": url, "region": "us-east-1", "access_key": USER, "secret_key": SECRET, "ca": None}}
+        try:
+            with pytest.raises(Failed, match=message):
+                Repository(tmp_path, destination=s3).run("Create")
+        finally:
+            server.shutdown()

@@ -14,6 +14,7 @@ from cluster.clustered import ask, sanctum
 from harness import wait
 from harness.model import MIB
 from harness.runner import Context, case
+from unattended.domain import issue_certificate
 from vms import debian, images, sources
 from vms.images import item, patch, qemu_img
 from vms.site import BRIDGE, pool_disks, pooled, refused
@@ -110,6 +111,12 @@ def check_downloads(place, raw):
         (["file:///srv/source"], "URL is invalid"),
     ):
         assert reason in refused(node, "vm", "import", "x", *words)
+    issue_certificate(node.srv, "127.0.0.1")
+    node.start(["sh", "-c", "cd /srv; exec openssl s_server -quiet -WWW -accept 127.0.0.1:8443 -cert server.pem -key server.key"])
+    secure = "https://127.0.0.1:8443/cloud.img.xz"
+    wait.until("the server is not trusted", lambda: "certificate" in refused(node, "vm", "import", "x", secure), 60, 0.2)
+    sanctum(node, "outgoing", "set", "--ca-file=/srv/ca.pem")
+    check(place, secure, raw)
 
 
 def check_zip(place, raw):

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 76] = [
+const PACKAGES: [&str; 77] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -40,6 +40,7 @@ const PACKAGES: [&str; 76] = [
     "kmod",
     "resource-agents",
     "nginx-light",
+    "squid",
     "postgresql-15",
     "prometheus",
     "samba",

@@ -8,6 +8,7 @@ import { Ask, FormDialog, type Question } from "../parts/dialog";
 import { Diff } from "../parts/diff";
 import { TextField } from "../parts/fields";
 import { Listing } from "../parts/listing";
+import { Outgoing } from "../parts/outgoing";
 import { save } from "../parts/save";
 import { useMay } from "../parts/session";
 import { SettingsImport } from "../parts/settings-import";
@@ -22,6 +23,7 @@ export default function Settings() {
   const [tab, setTab] = useState<string | number>("now");
   const [exporting, setExporting] = useState(false);
   const [importing, setImporting] = useState(false);
+  const [connecting, setConnecting] = useState(false);
   const administrator = useMay("administrator");
   const settings = api.useQuery("get", "/api/v1/settings");
   return (
@@ -31,6 +33,9 @@ export default function Settings() {
       actions={
         administrator && (
           <>
+            <Button variant="secondary" onClick={() => setConnecting(true)}>
+              Outgoing connections
+            </Button>
             <Button variant="secondary" onClick={() => setImporting(true)}>
               Import
             </Button>
@@ -54,6 +59,7 @@ export default function Settings() {
           <History />
         </Tab>
       </Tabs>
+      {connecting && <Outgoing onClose={() => setConnecting(false)} />}
       {importing && <SettingsImport onClose={() => setImporting(false)} />}
       {exporting && <Export onClose={() => setExporting(false)} />}
     </View>

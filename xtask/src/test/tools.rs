@@ -14,9 +14,10 @@ use crate::{console, packages, process};
 const NEXTEST_VERSION: &str = "0.9.143";
 const DENY_VERSION: &str = "0.19.0";
 /// Programs that Debian 12 lacks, by their directory in `target`. Its rclone has no S3 server.
-const CONDA: [(&str, &[&str]); 2] = [
+const CONDA: [(&str, &[&str]); 3] = [
     ("backup-peers", &["rclone=1.73.3", "restic=0.18.1"]),
     ("powershell", &["powershell=7.6.6"]),
+    ("minio", &["minio-server=2025.01.20.14.49.07"]),
 ];
 const INSTALL_TIME_MAX: Duration = Duration::from_mins(30);
 

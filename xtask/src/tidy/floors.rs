@@ -38,7 +38,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["boxed-macro"],
             &["boxed"],
             &["atomic-file", "process"],
-            &["ring", "trust"],
+            &["outgoing", "ring", "trust"],
             &["ceph", "net"],
             &["disk"],
             &["export"],
@@ -145,8 +145,8 @@ struct Dependency {
 /// Layers that a binary reaches only through a service.
 const BEHIND_SERVICES: [&str; 2] = ["protocol", "mechanism"];
 
-/// Binaries write files and start tasks of their own.
-const OPEN_TO_BINARIES: [&str; 2] = ["atomic-file", "boxed"];
+/// Binaries write files, start tasks and open connections of their own.
+const OPEN_TO_BINARIES: [&str; 3] = ["atomic-file", "boxed", "outgoing"];
 
 /// Floor and place on it.
 type Position = (usize, usize);

@@ -47,6 +47,8 @@ const valuesOf = (alert?: AlertView) => ({
   to: alert?.to.join(", ") ?? "",
   user: alert?.user ?? "",
   password: "",
+  oauth_tenant: alert?.oauth_tenant ?? "",
+  oauth_client_id: alert?.oauth_client_id ?? "",
   protocol: alert?.protocol ?? "udp",
   url: "",
   token: "",
@@ -58,7 +60,8 @@ type Bind = (field: Field) => { value: string; onChange: (value: string) => void
 
 function fieldsOf(type: Type): Field[] {
   if (type === "heartbeat") return ["url", "token"];
-  if (type === "mail") return ["severity", "codes", "server", "tls", "from", "to", "user", "password"];
+  if (type === "mail")
+    return ["severity", "codes", "server", "tls", "from", "to", "user", "password", "oauth_tenant", "oauth_client_id"];
   if (type === "syslog") return ["severity", "codes", "server", "protocol"];
   return ["severity", "codes", "url", ...(type === "webhook" || type === "ntfy" ? (["token"] as const) : [])];
 }
@@ -140,6 +143,7 @@ const secret = (isStored?: boolean) =>
   ({ type: "password", autoComplete: "new-password", placeholder: isStored ? "Unchanged" : "" }) as const;
 
 function MailFields({ bind, hasPassword }: { bind: Bind; hasPassword: boolean }) {
+  const hasOauth = bind("oauth_tenant").value.trim() !== "";
   return (
     <>
       <SelectField label="Encryption" {...bind("tls")} options={Object.entries(TLS)} />
@@ -151,7 +155,13 @@ function MailFields({ bind, hasPassword }: { bind: Bind; hasPassword: boolean })
         help="Leave empty if the server needs no authentication."
         autoComplete="off"
       />
-      <TextField label="SMTP password" {...bind("password")} {...secret(hasPassword)} />
+      <TextField
+        label="Microsoft 365 tenant"
+        {...bind("oauth_tenant")}
+        help="To sign in with OAuth, enter the tenant's ID or domain. The SMTP user is then the mailbox."
+      />
+      {hasOauth && <TextField label="Application (client) ID" {...bind("oauth_client_id")} required />}
+      <TextField label={hasOauth ? "Client secret" : "SMTP password"} {...bind("password")} {...secret(hasPassword)} />
     </>
   );
 }

@@ -122,6 +122,11 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn new(job: &Job) -> Result<Self> {
+        // The proxy is in the environment.
+        outgoing::install(outgoing::Settings {
+            proxy: None,
+            trusted: job.trusted.clone(),
+        });
         let (location, files): (_, Arc<dyn Files>) = match &job.destination {
             Destination::Directory { path } => (
                 path.display().to_string(),

@@ -16,8 +16,8 @@ use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Su
 
 use crate::commands::{
     access, alert, apply, bench, branch, chap, cluster, completions, console, device, discovery,
-    disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
-    status, storage, target, token, trace, user,
+    disk, doctor, event, host, initiator, isns, lun, manual, outgoing, portal, session, settings,
+    setup, status, storage, target, token, trace, user,
 };
 use crate::commands::{backup, capacity, gateway, health, pool, schedule, site, snapshot, task};
 use crate::destination::{self, Subject};
@@ -185,6 +185,9 @@ enum Noun {
     /// Send problems and events by mail, chat, webhook or syslog
     #[command(subcommand)]
     Alert(Box<alert::Command>),
+    /// Set the proxy and the trusted certificates of connections to other servers
+    #[command(subcommand)]
+    Outgoing(Box<outgoing::Command>),
     /// Show the event log
     #[command(subcommand)]
     Event(event::Command),
@@ -282,6 +285,7 @@ impl Noun {
             | Self::Token(_)
             | Self::Directory(_)
             | Self::Alert(_)
+            | Self::Outgoing(_)
             | Self::Health(_)
             | Self::Capacity
             | Self::Task(_) => Subject::Site,
@@ -370,6 +374,7 @@ impl Cli {
             Noun::Schedule(command) => Box::pin(command.run(&context)).await,
             Noun::Portal(command) => command.run(&context).await,
             Noun::Alert(command) => Box::pin(command.run(&context)).await,
+            Noun::Outgoing(command) => Box::pin(command.run(&context)).await,
             Noun::Chap(command) => command.run(&context).await,
             Noun::Initiator(command) => Box::pin(command.run(&context)).await,
             Noun::Disk(command) => Box::pin(command.run(&context)).await,

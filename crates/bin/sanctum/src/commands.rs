@@ -26,6 +26,7 @@ pub(crate) mod initiator;
 pub(crate) mod isns;
 pub(crate) mod lun;
 pub(crate) mod manual;
+pub(crate) mod outgoing;
 pub(crate) mod pool;
 pub(crate) mod portal;
 pub(crate) mod redirect;

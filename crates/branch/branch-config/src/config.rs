@@ -32,7 +32,7 @@ pub struct Config {
     /// Time in seconds that a web server may take to start or continue a response, 1 to 86400. Default: 60.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answer_seconds: Option<u32>,
-    /// Upstream HTTP proxy through which this host reaches web servers. Default: direct connections.
+    /// Upstream HTTP proxy through which this host reaches web servers. Default: `outgoing.proxy`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
     /// Hosted caches to use in hosted mode, in order of preference, at most 32. Default: discover them with DNS-SD.

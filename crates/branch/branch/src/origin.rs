@@ -6,7 +6,6 @@ pub(crate) mod share;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -20,7 +19,7 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -117,8 +116,11 @@ pub(crate) enum OriginError {
     #[error("the proxy refuses to connect to {0}: the address is local to this host or link-local")]
     Forbidden(String),
     /// No connection, or none that lasted.
-    #[error("no response from {0}")]
-    Failed(String, #[source] Error),
+    #[error("no response from {0}: {cause}", cause = outgoing::describe(.1))]
+    Failed(String, Error),
+    /// The upstream proxy answered in the server's place.
+    #[error("the upstream proxy did not reach {0}: it returned HTTP status {1}")]
+    Upstream(String, hyper::StatusCode),
     /// Not within the bound.
     #[error("no response from {0} within {1} s (branch.response_timeout)")]
     Late(String, u64),
@@ -180,9 +182,9 @@ impl Origins {
     /// Waits for the disk.
     ///
     /// # Errors
-    /// Nobody can be trusted: the system's list cannot be read.
+    /// The cryptographic library lacks TLS.
     pub(crate) fn new(reach: Reach) -> Result<Self, trust::TrustError> {
-        let tls = Arc::new(trusting()?);
+        let tls = Arc::new(outgoing::client(None)?);
         let clients = Arc::new(RwLock::new(Clients::new(&reach, &tls, None)));
         Ok(Self {
             clients,
@@ -200,6 +202,18 @@ impl Origins {
         }
         let seconds = config.answer_seconds.unwrap_or(limits::ANSWER_SECONDS);
         clients.timeout = Duration::from_secs(seconds.into());
+    }
+
+    /// The clients for the current proxy. A connection that was opened for another proxy must not be reused.
+    fn clients(&self) -> RwLockReadGuard<'_, Clients> {
+        if self.clients.read().connector.is_outdated() {
+            let mut clients = self.clients.write();
+            *clients = Clients {
+                timeout: clients.timeout,
+                ..Clients::new(&self.reach, &self.tls, clients.upstream.clone())
+            };
+        }
+        self.clients.read()
     }
 
     pub(crate) fn upstream(&self) -> Option<Upstream> {
@@ -225,7 +239,7 @@ impl Origins {
         let uri: Uri = format!("https://{host}")
             .parse()
             .map_err(io::Error::other)?;
-        let mut connector = self.clients.read().connector.clone();
+        let mut connector = self.clients().connector.clone();
         if self.is_forbidden(host) || connector.proxy_for(&uri).is_none() {
             let addresses = self.reach.resolve(host, 443).await?;
             return TcpStream::connect(addresses.as_slice()).await;
@@ -241,14 +255,15 @@ impl Origins {
     /// See [`OriginError`].
     pub(crate) async fn send(
         &self,
-        request: Request<Body>,
+        mut request: Request<Body>,
     ) -> Result<Response<Incoming>, OriginError> {
         let server = server_of(request.uri());
         if self.is_forbidden(request.uri().host().unwrap_or_default()) {
             return Err(OriginError::Forbidden(server));
         }
         let (client, within) = {
-            let clients = self.clients.read();
+            let clients = self.clients();
+            clients.connector.authorize(&mut request);
             match proves_connection(request.headers()) {
                 true => (clients.single.clone(), clients.timeout),
                 false => (clients.kept.clone(), clients.timeout),
@@ -256,10 +271,15 @@ impl Origins {
         };
         let (moves, moved) = watch::channel(());
         let request = with_its_body(request, moves);
+        let has_login = request.headers().contains_key(header::PROXY_AUTHORIZATION);
         tokio::select! {
-            answer = client.request(request) => {
-                answer.map_err(|error| OriginError::Failed(server, error))
-            }
+            answer = client.request(request) => match answer {
+                // Squid's error pages can quote the request with its credentials.
+                Ok(page) if has_login && page.headers().contains_key("x-squid-error") => {
+                    Err(OriginError::Upstream(server, page.status()))
+                }
+                answer => answer.map_err(|error| OriginError::Failed(server, error)),
+            },
             () = stopped(moved, within) => Err(OriginError::Late(server, within.as_secs())),
         }
     }
@@ -308,22 +328,6 @@ pub(crate) fn proves_connection(headers: &HeaderMap) -> bool {
 fn server_of(uri: &Uri) -> String {
     uri.authority()
         .map_or_else(|| "the server".to_owned(), |at| at.host().to_owned())
-}
-
-/// Where systems keep whom they trust; the first that is there.
-const AUTHORITIES: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/cert.pem",
-];
-
-/// TLS that trusts whom the system trusts, or those in the file that `SSL_CERT_FILE` names, as other programs
-/// do.
-pub(crate) fn trusting() -> Result<rustls::ClientConfig, trust::TrustError> {
-    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let usual = AUTHORITIES.into_iter().map(PathBuf::from);
-    let file = named.into_iter().chain(usual).find(|file| file.exists());
-    trust::client_of_the_web(file.as_deref())
 }
 
 #[cfg(test)]

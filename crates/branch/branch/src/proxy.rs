@@ -207,7 +207,7 @@ pub(crate) fn without_hops(headers: &mut HeaderMap) {
 pub(crate) fn refusal(error: &OriginError) -> Answer {
     let status = match error {
         OriginError::Forbidden(_) => StatusCode::FORBIDDEN,
-        OriginError::Failed(..) => StatusCode::BAD_GATEWAY,
+        OriginError::Failed(..) | OriginError::Upstream(..) => StatusCode::BAD_GATEWAY,
         OriginError::Late(..) => StatusCode::GATEWAY_TIMEOUT,
     };
     text(status, format!("{}\n", with_causes(error)))

@@ -488,11 +488,8 @@ impl Parts {
             false => Reach::Asked(Arc::clone(&own)),
         };
         let origins = |made: Result<Origins, trust::TrustError>| {
-            made.map_err(|error| {
-                let next =
-                    "check that the system's CA certificates are installed and readable (package ca-certificates)";
-                Refused::new("cannot set up TLS for connections to web servers", next).because(error)
-            })
+            let what = "cannot set up TLS for connections to web servers";
+            made.map_err(|error| Refused::new(what, "see the service log").because(error))
         };
         let named = origins(Origins::new(Reach::Named))?;
         let flights = Flights::default();

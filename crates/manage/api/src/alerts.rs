@@ -95,8 +95,14 @@ pub struct AlertChange {
     pub to: Option<Vec<String>>,
     /// Mail: SMTP user name. An empty name turns authentication off.
     pub user: Option<String>,
-    /// Mail: SMTP password.
+    /// Mail: SMTP password, or with OAuth the client secret.
     pub password: Option<Secret>,
+    /// Mail: ID or domain of the Microsoft 365 tenant, or the HTTPS URL of its token endpoint. Empty turns OAuth off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth_tenant: Option<String>,
+    /// Mail: the application (client) ID for OAuth.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth_client_id: Option<String>,
     /// Syslog: transport protocol. A new alert has `udp`.
     pub protocol: Option<SyslogTransport>,
     /// Other types: the URL.
@@ -131,6 +137,12 @@ pub struct AlertView {
     pub to: Vec<String>,
     /// Mail: SMTP user name.
     pub user: Option<String>,
+    /// Mail: the tenant for OAuth.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth_tenant: Option<String>,
+    /// Mail: the application (client) ID for OAuth.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth_client_id: Option<String>,
     /// Syslog: transport protocol.
     pub protocol: Option<SyslogTransport>,
     /// Whether requests carry a bearer token.

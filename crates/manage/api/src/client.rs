@@ -5,7 +5,6 @@
 
 mod pass;
 mod serial;
-mod web;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +27,6 @@ use crate::{Code, Problem, Secret, limits};
 
 pub use pass::Passed;
 pub use serial::Line;
-pub use web::{PostError, ping, post, url_origin};
 
 /// Why a call gave no answer of its type.
 #[derive(Debug, thiserror::Error)]

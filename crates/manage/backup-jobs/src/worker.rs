@@ -115,13 +115,25 @@ impl Worker {
             },
             Location::S3(url) => Destination::S3 {
                 url: url.into(),
-                region: region.unwrap_or_else(|| "us-east-1".to_owned()),
+                region: region.unwrap_or_else(|| region_of(url).to_owned()),
                 access_key: user.unwrap_or_default(),
                 secret_key: secret,
                 ca,
             },
         }
     }
+}
+
+/// The region in an S3 host name such as `s3.eu-central-1.amazonaws.com`, or the default region.
+fn region_of(url: &str) -> &str {
+    let host = url.split(['/', ':']).nth(3).unwrap_or_default();
+    let region = [".amazonaws.com", ".backblazeb2.com", ".wasabisys.com"]
+        .iter()
+        .find_map(|provider| host.strip_suffix(provider)?.rsplit('.').next())
+        .map(|label| label.trim_start_matches("s3-"));
+    region
+        .filter(|region| region.split('-').count() > 2)
+        .unwrap_or("us-east-1")
 }
 
 /// Ends when the worker has stopped reporting.
@@ -147,6 +159,7 @@ fn spawn() -> io::Result<(Child, UnixStream)> {
         .env_clear()
         .env("TZ", "UTC0")
         .envs(Flaw::variable())
+        .envs(outgoing::environment())
         .current_dir("/")
         .stdin(OwnedFd::from(theirs))
         .stdout(Stdio::null())
@@ -186,6 +199,7 @@ impl Session {
         };
         let job = backup_protocol::Job {
             destination: worker.destination(),
+            trusted: outgoing::current().trusted.clone(),
             password: worker.password.clone(),
             key: worker.key.lock().clone(),
             device_rate: NonZeroU64::new(worker.repository.device_rate),
@@ -308,4 +322,21 @@ pub(crate) fn unexpected() -> Problem {
     problem!(Internal, "{PROGRAM} returned an unexpected result").next(format!(
         "install the same release of sanctumd and {PROGRAM}, and restart the service"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_region_is_taken_from_known_host_names() {
+        for (host, region) in [
+            ("s3.eu-central-1.amazonaws.com", "eu-central-1"),
+            ("s3-eu-west-1.amazonaws.com:443", "eu-west-1"),
+            ("s3.us-west-004.backblazeb2.com", "us-west-004"),
+            ("s3.amazonaws.com", "us-east-1"),
+            ("s3-external-1.amazonaws.com", "us-east-1"),
+            ("s3.my-own-nas.example", "us-east-1"),
+        ] {
+            assert_eq!(super::region_of(&format!("https://{host}/bucket")), region);
+        }
+    }
 }

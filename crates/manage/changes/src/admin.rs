@@ -213,7 +213,7 @@ impl Admin {
             current.map_or(0, |current| current.generation.number)
         };
         let records = Some(parts.data_dir.path().join("tasks"));
-        Self(Arc::new(Box::new(Inner {
+        let admin = Self(Arc::new(Box::new(Inner {
             tasks: Tasks::open(records, parts.events.clone(), Box::new(revision)),
             parts,
             faults: std::sync::OnceLock::new(),
@@ -230,7 +230,17 @@ impl Admin {
             at_work: Arc::default(),
             secrets_now: RwLock::new(Arc::new(secrets.clone())),
             secrets: Mutex::new(secrets),
-        })))
+        })));
+        admin.install_outgoing();
+        admin
+    }
+
+    /// Applies the active settings and password to this process's outgoing connections.
+    fn install_outgoing(&self) {
+        if let Some(current) = self.store().current() {
+            let password = self.secret_of(settings::PROXY_SECRET);
+            outgoing::install(current.document.outgoing.resolve(password.as_deref()));
+        }
     }
 
     /// The iSCSI service.
@@ -342,6 +352,7 @@ impl Admin {
         let mut secrets = self.0.secrets.lock();
         let changed = change(&mut secrets);
         *self.0.secrets_now.write() = Arc::new(secrets.clone());
+        self.install_outgoing();
         changed
     }
 

@@ -20,10 +20,12 @@ mod problems;
 mod rules;
 mod sender;
 mod shared;
+mod smtp;
 mod source;
 #[cfg(test)]
 mod tests;
 mod view;
+mod web;
 
 use std::sync::Arc;
 use std::time::Instant;

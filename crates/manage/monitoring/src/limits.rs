@@ -26,6 +26,12 @@ pub(crate) const ALERT_TRIES: u32 = 3;
 /// Interval between the delivery attempts of an undeliverable alert.
 pub(crate) const ALERT_TRY_AGAIN: Duration = Duration::from_secs(30);
 
+/// Size of a server's reply that is read.
+pub(crate) const ALERT_REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// Longest interval between the attempts after a server has replied "too many requests".
+pub(crate) const ALERT_BACKOFF_MAX: Duration = Duration::from_mins(60);
+
 /// Longest interval between the attempts for a refused mail recipient. Servers block clients that retry too often.
 pub(crate) const ALERT_RECIPIENT_PAUSE_MAX: Duration = Duration::from_mins(15);
 

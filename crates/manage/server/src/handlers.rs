@@ -20,6 +20,7 @@ mod luns;
 mod maintenance;
 mod metrics;
 mod openapi;
+mod outgoing;
 mod policy;
 mod portals;
 mod recovery;
@@ -63,6 +64,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(branch)
         .merge(access::routes())
         .merge(alerts::routes())
+        .merge(outgoing::routes())
         .merge(chap::routes())
         .merge(discovery::routes())
         .merge(disks::routes())

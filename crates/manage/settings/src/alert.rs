@@ -120,6 +120,33 @@ pub struct Mail {
     /// Name of the stored SMTP password. Set by `sanctum alert` and the web console.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret: Option<String>,
+    /// Sign in to Microsoft 365 with OAuth 2. `user` is then the mailbox, and the password is the client secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth: Option<OAuth>,
+}
+
+/// An application that is registered in Microsoft Entra ID.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct OAuth {
+    /// ID or domain of the tenant, or the HTTPS URL of its token endpoint.
+    pub tenant: String,
+    /// Application (client) ID.
+    pub client_id: String,
+}
+
+impl OAuth {
+    /// The token endpoint.
+    #[must_use]
+    pub fn token_url(&self) -> String {
+        match self.tenant.starts_with("https://") {
+            true => self.tenant.clone(),
+            false => format!(
+                "https://login.microsoftonline.com/{}/oauth2/v2.0/token",
+                self.tenant
+            ),
+        }
+    }
 }
 
 impl Mail {
@@ -311,6 +338,17 @@ fn check_mail(mail: &Mail) -> Checked {
     }
     if mail.to.is_empty() || !mail.to.iter().all(is_address) {
         return Err(("mail.to", "must list one or more email addresses"));
+    }
+    if let Some(OAuth { tenant, client_id }) = &mail.oauth {
+        if !is_label(tenant, 253) && !tenant.starts_with("https://") {
+            return Err((
+                "mail.oauth.tenant",
+                "must be a tenant's ID or domain, or an HTTPS URL",
+            ));
+        }
+        if client_id.is_empty() || mail.user.is_none() || mail.tls == MailTls::Never {
+            return Err(("mail.oauth", "needs a client ID, a user and TLS"));
+        }
     }
     match (&mail.user, &mail.password_file, &mail.password_secret) {
         (None, None, None) | (Some(_), Some(_), None) | (Some(_), None, Some(_)) => Ok(()),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::alert::{self, Alert};
 use crate::export::SealedSecrets;
 use crate::limits;
+use crate::outgoing_settings::Outgoing;
 use crate::problem::CheckError;
 
 /// The version of the document's language that this release writes and reads.
@@ -40,6 +41,9 @@ pub struct Document {
     /// The branch cache. Requires `service.role = "branch"`.
     #[serde(default, skip_serializing_if = "branch_config::Config::is_empty")]
     pub branch: branch_config::Config,
+    /// The proxy and the trusted certificates of backups, alerts, LDAP servers, downloads and the branch cache.
+    #[serde(default, skip_serializing_if = "Outgoing::is_empty")]
+    pub outgoing: Outgoing,
     /// Alerts, which send problems and events. Each has one of `mail`, `webhook` and `syslog`.
     #[serde(default, rename = "alert", skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<Alert>,
@@ -63,6 +67,7 @@ impl Default for Document {
             iscsi: Config::default(),
             initiator: attach_config::Config::default(),
             branch: branch_config::Config::default(),
+            outgoing: Outgoing::default(),
             alerts: Vec::new(),
             repositories: Vec::new(),
             schedules: Vec::new(),
@@ -229,6 +234,7 @@ impl Document {
         self.check_role()?;
         check_addresses("service.listen", &service.listen, SocketAddr::ip)?;
         check_console(service)?;
+        self.outgoing.check()?;
         alert::check(&self.alerts)?;
         crate::schedule::check(&self.schedules, &self.iscsi)?;
         crate::repository::check(&self.repositories, &self.schedules)?;

@@ -80,6 +80,7 @@ mod document;
 mod export;
 pub mod limits;
 mod names;
+mod outgoing_settings;
 mod parse;
 mod policy;
 mod problem;
@@ -97,7 +98,7 @@ mod store;
 mod tests;
 
 pub use alert::{
-    ALERT_SECRET_PREFIX, Alert, Mail, MailTls, Severity, Syslog, SyslogProtocol, Webhook,
+    ALERT_SECRET_PREFIX, Alert, Mail, MailTls, OAuth, Severity, Syslog, SyslogProtocol, Webhook,
     WebhookFormat, check as check_alerts, is_server,
 };
 pub use change::{ActivateError, Check, CommitError, Plan, ProposeError, StageError, Staged};
@@ -105,6 +106,7 @@ pub use diff::{Change, unified};
 pub use document::{Document, PORT, Ring, Role, ServiceSettings, VERSION, WriteError};
 pub use export::{ExportError, ImportError, Imported, SealedSecrets, export, import};
 pub use names::standard_text;
+pub use outgoing_settings::{Outgoing, PROXY_SECRET};
 pub use parse::parse;
 pub use policy::{Policy, PolicyError};
 pub use problem::{CheckError, Problem, Problems};

@@ -118,3 +118,6 @@ pub const SCHEDULE_NAME_BYTES: usize = 40;
 
 /// Longest lock of a snapshot, in days. A mistyped date cannot be corrected.
 pub const LOCK_DAYS_MAX: u16 = 3660;
+
+/// Destinations that are reached without the proxy.
+pub const PROXY_EXCEPTIONS_MAX: usize = 64;

@@ -651,7 +651,7 @@ const _: () = assert!(limits::SECRET_NAME_BYTES == 128, "as NAME_RULE says");
 fn check(name: &str, secret: &SecretString) -> Result<Option<SecretAdvice>, SecretsError> {
     let of_alert = name.starts_with(ALERT_SECRET_PREFIX);
     let of_backup = name.starts_with(san_config::backup::SECRET_PREFIX);
-    let nested = of_alert || of_backup;
+    let nested = of_alert || of_backup || name == crate::outgoing_settings::PROXY_SECRET;
     let right = (1..=limits::SECRET_NAME_BYTES).contains(&name.len())
         && name
             .bytes()

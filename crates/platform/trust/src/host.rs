@@ -147,7 +147,7 @@ impl Trust {
         tls::server_name(expected)
     }
 
-    /// How connections of people and programs are taken: TLS 1.3, with a certificate for this host's key under
+    /// How connections of people and programs are taken: TLS 1.2 or 1.3, with a certificate for this host's key under
     /// the names that people call it by. Waits for the disk.
     ///
     /// # Errors

@@ -31,7 +31,7 @@
 //! - A certificate says that a host *was* taken into a cluster, and as what. Whether it still belongs there is known
 //!   by the cluster's database: who takes a call compares the fingerprint with it. The same goes for what
 //!   a former node knows of the keyring; see there.
-//! - Only TLS 1.3. Both ends prove that they have the key of what they show; a listener also takes who
+//! - Hosts use only TLS 1.3. Both ends prove that they have the key of what they show; a listener also takes who
 //!   shows nothing, as [`Caller::Nobody`]. Sessions are not resumed.
 //! - Dates in certificates are not looked at, so a wrong clock keeps nobody out.
 //! - Secrets are in no `Debug` output and in no error.
@@ -78,8 +78,7 @@ pub use host::Trust;
 pub use identity::Membership;
 pub use keyring::{Keyring, verify};
 pub use people::{
-    ForPeople, Seen, client_by, client_of, client_of_any, client_of_the_web, client_that_looks,
-    server_with,
+    ForPeople, Seen, client_by, client_of, client_of_any, client_that_looks, server_with,
 };
 pub use tls::{Caller, Expected, is_of_hosts};
 pub use token::{Purpose, Token, TokenError};

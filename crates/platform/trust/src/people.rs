@@ -20,7 +20,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore, ServerConfig,
-    SignatureScheme, SupportedProtocolVersion,
+    SignatureScheme,
 };
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -99,7 +99,8 @@ fn known(file: &Path) -> Result<Option<Shown>, TrustError> {
 pub(crate) fn server(shown: CertifiedKey) -> Result<Arc<ServerConfig>, TrustError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])?
+        // Windows PowerShell and Debian 12's nginx need TLS 1.2. All its ciphers here are AEAD with forward secrecy.
+        .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(shown)));
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
@@ -211,29 +212,6 @@ fn client(wanted: Vec<Fingerprint>, seen: Seen) -> Result<ClientConfig, TrustErr
 /// # Errors
 /// [`TrustError::Unusable`], [`TrustError::Crypto`]
 pub fn client_by(authorities: &Path) -> Result<ClientConfig, TrustError> {
-    vouched(authorities, &[&TLS13])
-}
-
-/// How a client connects to servers of other people, some of which know TLS 1.2 alone. Without authorities to none:
-/// for addresses without TLS. Waits for the disk.
-///
-/// # Errors
-/// As [`client_by`].
-pub fn client_of_the_web(authorities: Option<&Path>) -> Result<ClientConfig, TrustError> {
-    if let Some(authorities) = authorities {
-        return vouched(authorities, &[&TLS13, &TLS12]);
-    }
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder =
-        ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
-    let nobody = RootCertStore::empty();
-    Ok(builder.with_root_certificates(nobody).with_no_client_auth())
-}
-
-fn vouched(
-    authorities: &Path,
-    versions: &[&'static SupportedProtocolVersion],
-) -> Result<ClientConfig, TrustError> {
     let pem = read_pem(authorities)?;
     let list = CertificateDer::pem_slice_iter(&pem);
     let mut roots = RootCertStore::empty();
@@ -244,7 +222,8 @@ fn vouched(
     let judge = judge
         .build()
         .map_err(|error| unusable(authorities, &error))?;
-    let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)?;
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
     Ok(builder.with_webpki_verifier(judge).with_no_client_auth())
 }
 

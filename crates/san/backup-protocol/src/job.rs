@@ -22,6 +22,9 @@ impl fmt::Debug for Secret {
 pub struct Job {
     /// Where the repository is.
     pub destination: Destination,
+    /// PEM certificates that a destination without its own trusts in addition to the system's.
+    #[serde(default)]
+    pub trusted: String,
     /// The repository password.
     pub password: Secret,
     /// The last value of [`Handler::key`](crate::Handler::key) for this repository. It saves the slow key derivation.

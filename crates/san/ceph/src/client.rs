@@ -236,6 +236,13 @@ fn connect(
             Err(invalid("it names no monitors (mon_host)".to_owned()))
         }
         Err(libc::ENOENT | libc::EOPNOTSUPP) => Err(rejected("no key was found")),
+        // In base64, the key type 2 becomes "Ag".
+        Err(libc::EINVAL | libc::EIO) if key.is_some_and(|key| key.starts_with(b"Ag")) => {
+            Err(rejected(
+                "the key has the type aes256k, which needs librbd1 19.2.6, 20.2.4 or later. Install that, or run \
+             `ceph mon set auth_allowed_ciphers aes,aes256k` and create the user with `--key-type aes`",
+            ))
+        }
         Err(libc::EINVAL | libc::EIO) => {
             Err(invalid("mon_host or the key is malformed".to_owned()))
         }

@@ -19,10 +19,10 @@ pub struct Repository {
     /// User name for a REST server, or access key ID for S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// S3 region. Default: `us-east-1`.
+    /// S3 region. Default: that in a host name of Amazon, Backblaze or Wasabi, otherwise `us-east-1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// PEM certificates to trust instead of the system's certificate authorities.
+    /// PEM certificates to trust instead of those of the system and of `outgoing.ca`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
     /// Limit on a job's reads and writes of the device, in bytes per second; 0 means no limit.

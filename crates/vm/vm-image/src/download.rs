@@ -1,19 +1,19 @@
 //! Downloads a file with `curl`, which runs without privileges.
 
+use std::fs::File;
+use std::io::{self, Write};
+use std::process::Command;
+
+use command_fds::{CommandFdExt, FdMapping};
+use rustix::fs::{MemfdFlags, memfd_create};
+
 use crate::error::{Error, Result};
 use crate::input::Input;
 use crate::limits;
 use crate::sandbox::Sandbox;
 use crate::spool::{Job, Spool};
 
-/// The variables of the service's environment that `curl` gets.
-const PROXY: [&str; 5] = [
-    "http_proxy",
-    "https_proxy",
-    "HTTPS_PROXY",
-    "no_proxy",
-    "NO_PROXY",
-];
+const SYSTEM_CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Downloads an HTTP or HTTPS URL. Messages have only its file name, because the rest can hold a password. Blocks.
 ///
@@ -55,17 +55,38 @@ pub fn download(url: &str, spool: Spool<'_>) -> Result<Input> {
         ..Sandbox::new(0)
     };
     let mut command = sandbox.command(&["curl", "--disable", "--config", "-"]);
-    command.envs(
-        PROXY
-            .iter()
-            .filter_map(|name| Some((name, std::env::var_os(name)?))),
-    );
+    command.envs(outgoing::environment());
+    add_certificates(&mut command).map_err(|error| {
+        Error::new(
+            format!("cannot pass the trusted certificates to curl: {error}"),
+            "try again",
+        )
+    })?;
     let job = Job {
         spool,
         verb: "download",
         name: &name,
         bytes_max: limits::DISK_BYTES_MAX,
-        next_step: "check the URL, and that the node can reach it",
+        next_step: "check the URL, and that the node can reach it; `sanctum outgoing set` takes a proxy or a private CA",
     };
     job.filter(command, "curl", &mut options.as_bytes())
+}
+
+/// Makes `curl` trust the certificates of the settings in addition to the system's.
+fn add_certificates(curl: &mut Command) -> io::Result<()> {
+    let settings = outgoing::current();
+    if settings.trusted.is_empty() {
+        return Ok(());
+    }
+    let mut file = File::from(memfd_create("certificates", MemfdFlags::CLOEXEC)?);
+    let system = std::fs::read_to_string(SYSTEM_CERTIFICATES).unwrap_or_default();
+    writeln!(file, "{system}\n{}", settings.trusted)?;
+    let mapping = FdMapping {
+        parent_fd: file.into(),
+        child_fd: 3,
+    };
+    curl.args(["--cacert", "/dev/fd/3"])
+        .fd_mappings(vec![mapping])
+        .map(drop)
+        .map_err(io::Error::other)
 }

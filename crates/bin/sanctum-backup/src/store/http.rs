@@ -4,13 +4,13 @@ use std::io::Read;
 use std::ops::Range;
 
 use backup_protocol::{Error, ErrorKind, PROGRAM};
-use reqwest::blocking::{Client, RequestBuilder, Response};
-use reqwest::{Certificate, StatusCode, Url, header, redirect};
+use reqwest::blocking::{Client, ClientBuilder, RequestBuilder, Response};
+use reqwest::{StatusCode, Url, header, redirect};
 
 use super::{Stream, root_cause};
 use crate::Result;
 
-/// Bytes of an error response that are searched for an S3 error code.
+/// Bytes of an error response that are searched for its explanation.
 const ERROR_BYTES: u64 = 4096;
 
 pub(super) fn invalid(message: impl Into<String>) -> Error {
@@ -34,24 +34,22 @@ pub(super) fn parse_url(text: &str) -> Result<Url> {
 
 /// The client has no timeout, because a slow transfer is not an error. `Store::attempt` detects stalls.
 pub(super) fn client(url: &Url, ca: Option<&str>) -> Result<Client> {
-    _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let mut builder = Client::builder()
+    if let Some(Err(fault)) = ca.map(outgoing::check_certificates) {
+        return Err(invalid(format!("the repository's CA file {fault}")));
+    }
+    let failed = |cause: String| invalid(format!("cannot set up TLS: {cause}"));
+    // Plain HTTP need not read the system's certificates.
+    let tls = outgoing::client(ca.or_else(|| (url.scheme() == "http").then_some("")));
+    let builder = Client::builder()
+        .tls_backend_preconfigured(tls.map_err(|error| failed(error.to_string()))?)
         .user_agent(PROGRAM)
         .timeout(None)
-        .redirect(redirect::Policy::none());
-    if url.scheme() == "http" {
-        // Plain HTTP must work on a host that has no CA certificates.
-        builder = builder.tls_certs_only([]);
-    } else if let Some(pem) = ca {
-        let certificates = Certificate::from_pem_bundle(pem.as_bytes()).unwrap_or_default();
-        if certificates.is_empty() {
-            return Err(invalid("the repository's CA file holds no PEM certificate"));
-        }
-        builder = builder.tls_certs_only(certificates);
-    }
-    builder
-        .build()
-        .map_err(|error| invalid(format!("cannot set up TLS: {}", root_cause(&error))))
+        .redirect(redirect::Policy::none())
+        .no_proxy();
+    let builder = outgoing::proxy_for(url)
+        .into_iter()
+        .fold(builder, ClientBuilder::proxy);
+    builder.build().map_err(|error| failed(root_cause(&error)))
 }
 
 pub(super) fn send(request: RequestBuilder) -> Result<Response> {
@@ -61,22 +59,21 @@ pub(super) fn send(request: RequestBuilder) -> Result<Response> {
 fn exchange(request: RequestBuilder) -> Result<Response> {
     // A signed URL grants access, so it stays out of messages.
     request.send().map_err(|error| {
-        let cause = root_cause(&error.without_url());
-        if cause.contains("InvalidContentType") {
-            return invalid(
-                "the server does not use TLS on this port, but the URL starts with https",
-            );
+        let error = error.without_url();
+        let cause = outgoing::describe(&error);
+        if outgoing::is_permanent(&error) {
+            return invalid(cause);
         }
         if cause.contains("receiver is gone") {
             return Error::new(ErrorKind::Unreachable, "the server closed the connection");
         }
-        let kind = if cause.contains("certificate") {
-            ErrorKind::Invalid
-        } else {
-            ErrorKind::Unreachable
-        };
-        Error::new(kind, cause)
+        Error::new(ErrorKind::Unreachable, cause)
     })
+}
+
+/// The text of the first XML element with this name.
+fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+    body.split_once(&format!("<{name}>"))?.1.split('<').next()
 }
 
 fn successful(response: Response) -> Result<Response> {
@@ -84,24 +81,46 @@ fn successful(response: Response) -> Result<Response> {
     if status.is_success() {
         return Ok(response);
     }
-    let mut body = String::new();
+    let (url, mut body) = (response.url().clone(), String::new());
     _ = response.take(ERROR_BYTES).read_to_string(&mut body);
-    let code = body.split_once("<Code>").map_or("", |(_, rest)| rest);
-    let code: String = code
-        .chars()
-        .take_while(char::is_ascii_alphanumeric)
-        .collect();
+    let code = element(&body, "Code").unwrap_or_default();
     let kind = match status.as_u16() {
-        _ if code.contains("QuotaExceeded") => ErrorKind::Full,
+        _ if code.contains("QuotaExceeded") || code.contains("StorageFull") => ErrorKind::Full,
         _ if code == "NoSuchBucket" => ErrorKind::Invalid,
         _ if code == "RequestTimeout" => ErrorKind::Unreachable,
+        500 if body.contains("no space left") => ErrorKind::Full,
         507 => ErrorKind::Full,
         401 | 403 => ErrorKind::Denied,
         404 => ErrorKind::NotFound,
         408 | 429 | 500.. => ErrorKind::Unreachable,
         _ => ErrorKind::Invalid,
     };
-    Err(Error::new(kind, format!("HTTP {status} {code}").trim_end()))
+    let explanation = match element(&body, "Message") {
+        Some(message) => {
+            let region = element(&body, "Region").map(|region| format!(" (region {region})"));
+            let message = message
+                .replace("&apos;", "'")
+                .replace("&#39;", "'")
+                .replace("&quot;", "\"");
+            format!(
+                "{code}: {}{}",
+                message.trim_end_matches('.'),
+                region.unwrap_or_default()
+            )
+        }
+        None if code.is_empty() && status.canonical_reason() != Some(body.trim()) => body.clone(),
+        None => code.to_owned(),
+    };
+    let signature = url
+        .query_pairs()
+        .find(|(name, _)| name == "X-Amz-Signature")
+        .unwrap_or_default()
+        .1;
+    let explanation = outgoing::reply(&explanation, &[&signature]);
+    Err(Error::new(
+        kind,
+        format!("HTTP {status} {explanation}").trim_end(),
+    ))
 }
 
 /// The status of an error from [`successful`].

@@ -17,6 +17,10 @@ use crate::Result;
 /// Time within which a signed request must start.
 const VALIDITY: Duration = Duration::from_secs(15 * 60);
 
+/// The XML namespace of listings, and the one that Google Cloud Storage uses instead.
+const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+const GOOGLE_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01";
+
 pub(super) struct S3 {
     client: Client,
     bucket: Bucket,
@@ -69,9 +73,10 @@ impl Files for S3 {
                 action.with_continuation_token(token);
             }
             let body = read_limited(http::send(self.client.get(action.sign(VALIDITY)))?, 0)?;
-            let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body)).map_err(
-                |error| http::invalid(format!("the response is not an S3 listing: {error}")),
-            )?;
+            let body = String::from_utf8_lossy(&body).replacen(GOOGLE_NAMESPACE, NAMESPACE, 1);
+            let page = ListObjectsV2::parse_response(&body).map_err(|error| {
+                http::invalid(format!("the response is not an S3 listing: {error}"))
+            })?;
             for object in &page.contents {
                 let size = object
                     .size

@@ -108,7 +108,13 @@ pub(crate) struct Options {
     /// SMTP user name; '' turns authentication off
     #[arg(long)]
     user: Option<String>,
-    /// Read the SMTP password from the first line of a file; - is standard input
+    /// Sign in to Microsoft 365 with OAuth: the tenant's ID or domain, or the URL of its token endpoint; '' turns OAuth off
+    #[arg(long, value_name = "TENANT")]
+    oauth_tenant: Option<String>,
+    /// Application (client) ID for OAuth
+    #[arg(long, value_name = "ID")]
+    oauth_client_id: Option<String>,
+    /// Read the SMTP password, or with OAuth the client secret, from the first line of a file; - is standard input
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// Syslog transport (default for a new alert: udp)
@@ -144,7 +150,11 @@ impl Options {
         let password = match self.user.as_deref() {
             None | Some("") => read(self.password_file)?,
             Some(_) => Some(prompt::secret(
-                "SMTP password",
+                if self.oauth_tenant.as_ref().is_some_and(|it| !it.is_empty()) {
+                    "Client secret"
+                } else {
+                    "SMTP password"
+                },
                 self.password_file.as_deref(),
                 "--password-file",
             )?),
@@ -162,6 +172,8 @@ impl Options {
             to: self.to,
             user: self.user,
             password,
+            oauth_tenant: self.oauth_tenant,
+            oauth_client_id: self.oauth_client_id,
             protocol: self.protocol,
             url: url.map(|text| Secret::new(text.lines().next().unwrap_or_default())),
             token: read(self.token_file)?.or_else(|| self.no_token.then(|| Secret::new(""))),
@@ -300,6 +312,8 @@ fn fields(view: &AlertView) -> Vec<(&'static str, String)> {
         ("from", name_of(&view.from)),
         ("to", view.to.join(", ")),
         ("user", name_of(&view.user)),
+        ("OAuth tenant", name_of(&view.oauth_tenant)),
+        ("OAuth client ID", name_of(&view.oauth_client_id)),
         ("token", name_of(view.has_token.then_some("set"))),
         ("sending node", name_of(&view.sender)),
         (

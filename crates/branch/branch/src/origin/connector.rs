@@ -6,11 +6,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use hyper::Uri;
 use hyper::http::uri::Scheme;
+use hyper::{Request, Uri, header};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
-use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -21,29 +21,54 @@ use crate::config::Upstream;
 use crate::limits;
 use crate::web::BodyError;
 
-/// Destinations that mean this host. They never go to the upstream proxy.
-const LOCAL: &str = "localhost,127.0.0.0/8,::1";
-
 /// Opens connections for the HTTP client.
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
     reach: Reach,
     upstream: Option<Arc<Matcher>>,
+    settings: Arc<outgoing::Settings>,
 }
 
 impl Connector {
+    /// `upstream` replaces the service's proxy. That of the environment is never used, because it can be this cache.
     pub(super) fn new(reach: Reach, upstream: Option<&Upstream>) -> Self {
-        let upstream = upstream.map(|upstream| {
-            let direct = format!("{LOCAL},{}", upstream.direct.join(","));
-            Arc::new(Matcher::builder().all(&upstream.url).no(direct).build())
-        });
-        Self { reach, upstream }
+        let settings = outgoing::current();
+        let proxy = match upstream {
+            Some(upstream) => {
+                outgoing::Proxy::new(upstream.url.trim_end_matches('/'), None, &upstream.direct)
+                    .ok()
+            }
+            None => settings.proxy.clone(),
+        };
+        let upstream = proxy.map(|proxy| Arc::new(proxy.matcher()));
+        Self {
+            reach,
+            upstream,
+            settings,
+        }
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.settings.proxy != outgoing::current().proxy
     }
 
     /// The upstream proxy for a destination, unless the connection is direct.
-    pub(super) fn proxy_for(&self, destination: &Uri) -> Option<Uri> {
-        let found = self.upstream.as_ref()?.intercept(destination)?;
-        Some(found.uri().clone())
+    pub(super) fn proxy_for(&self, destination: &Uri) -> Option<Intercept> {
+        self.upstream.as_ref()?.intercept(destination)
+    }
+
+    /// Adds the proxy's credentials to a request that the proxy reads. The response to TRACE would reveal them.
+    pub(super) fn authorize<B>(&self, request: &mut Request<B>) {
+        if request.uri().scheme() != Some(&Scheme::HTTPS)
+            && request.method() != hyper::Method::TRACE
+            && let Some(login) = self
+                .proxy_for(request.uri())
+                .and_then(|it| it.basic_auth().cloned())
+        {
+            request
+                .headers_mut()
+                .insert(header::PROXY_AUTHORIZATION, login);
+        }
     }
 }
 
@@ -71,7 +96,8 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let (stream, is_proxy) = match proxy {
                 None => (tcp(reach).call(destination).await?, false),
-                Some(proxy) => {
+                Some(found) => {
+                    let proxy = found.uri().clone();
                     let is_plain = destination.scheme() != Some(&Scheme::HTTPS);
                     let stream: Result<_, BodyError> = match is_plain {
                         true => tcp(Reach::Named)
@@ -80,6 +106,9 @@ impl Service<Uri> for Connector {
                             .map_err(Into::into),
                         false => {
                             let mut tunnel = Tunnel::new(proxy.clone(), tcp(Reach::Named));
+                            if let Some(login) = found.basic_auth() {
+                                tunnel = tunnel.with_auth(login.clone());
+                            }
                             tunnel.call(destination).await.map_err(Into::into)
                         }
                     };

@@ -21,6 +21,7 @@ pub mod health;
 pub mod history;
 pub mod host_setup;
 pub mod maintenance;
+pub mod outgoing;
 pub mod pools;
 pub mod recovery;
 pub mod schedules;
@@ -85,6 +86,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     health::ALL,
     history::ALL,
     maintenance::ALL,
+    outgoing::ALL,
     recovery::ALL,
     schedules::ALL,
     sign_in::ALL,

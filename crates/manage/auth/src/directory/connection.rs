@@ -5,11 +5,11 @@ use std::sync::Arc;
 use api::{Code, Problem, Secret};
 use boxed::JoinSet;
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchOptions};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use tokio::time::timeout;
 
+use super::Directory;
 use super::entry::Entry;
-use super::{Directory, settings};
 use crate::limits;
 
 // Result codes of RFC 4511.
@@ -43,25 +43,9 @@ pub(super) fn in_time<T>(
 }
 
 async fn tls(directory: &Directory) -> Result<Arc<ClientConfig>, Problem> {
-    let roots = match &directory.settings.ca_certificates {
-        Some(pem) => settings::authorities(pem),
-        None => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(
-                tasks::blocking(|| rustls_native_certs::load_native_certs().certs).await?,
-            );
-            roots
-        }
-    };
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    Ok(Arc::new(
-        builder
-            .map_err(failed)?
-            .with_root_certificates(roots)
-            .with_no_client_auth(),
-    ))
+    let own = directory.settings.ca_certificates.clone();
+    let config = tasks::blocking(move || outgoing::client(own.as_deref())).await?;
+    config.map(Arc::new).map_err(failed)
 }
 
 fn describe(error: &LdapError) -> String {
@@ -69,10 +53,7 @@ fn describe(error: &LdapError) -> String {
         LdapError::LdapResult { result } if result.rc == INVALID_CREDENTIALS => {
             "the name or password of the service account was refused".to_owned()
         }
-        _ if error.to_string().contains("UnknownIssuer") => {
-            "the server's certificate is not signed by a trusted CA".to_owned()
-        }
-        LdapError::Io { source } => source.to_string(),
+        LdapError::Io { source } => outgoing::describe(source),
         _ => error.to_string(),
     }
 }

@@ -2,9 +2,6 @@
 
 use api::sign_in::DirectorySettings;
 use api::{Code, Problem, Secret};
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
 use crate::limits;
 
@@ -51,15 +48,6 @@ fn server_url(text: &str) -> Result<String, Problem> {
     Ok(format!("{scheme}://{rest}"))
 }
 
-/// The authorities in a PEM text.
-pub(super) fn authorities(pem: &str) -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(
-        CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok),
-    );
-    roots
-}
-
 pub(super) fn checked(
     mut settings: DirectorySettings,
     password: &Secret,
@@ -93,12 +81,9 @@ pub(super) fn checked(
         "the name or the password of the service account is missing or invalid",
         "give an account that can read users and groups",
     )?;
-    if let Some(pem) = ca_certificates {
+    if let Some(Err(fault)) = ca_certificates.as_deref().map(outgoing::check_certificates) {
         let next = "give only the CA certificate, in PEM (Base-64) format";
-        let what = "the CA file contains no certificate";
-        require(!authorities(pem).is_empty(), what, next)?;
-        let what = "the CA file contains a private key";
-        require(!pem.contains("PRIVATE KEY"), what, next)?;
+        require(false, &format!("the CA file {fault}"), next)?;
     }
     if let Some(name) = user_attribute {
         let what = format!("invalid user attribute {name:?}");

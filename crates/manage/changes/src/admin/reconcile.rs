@@ -64,6 +64,7 @@ pub(super) fn secrets_named(document: &Document) -> HashSet<String> {
         .map(crate::shared::private_key_name);
     all.cloned()
         .chain(repositories)
+        .chain(document.outgoing.secret().map(str::to_owned))
         .chain(private_key)
         .collect()
 }

@@ -306,6 +306,7 @@ impl Admin {
             let activated = pending.settings.activate();
             admin.announce_change();
             let Some(secrets) = pending.secrets else {
+                admin.install_outgoing();
                 return (activated, Ok(()));
             };
             let taken = admin.change_secrets(|stored| match &activated {

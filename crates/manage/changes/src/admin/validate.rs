@@ -170,7 +170,16 @@ pub fn check(document: &Document, has_secret: &dyn Fn(&str) -> bool) -> Result<(
             return Err(CheckError::new(format!("repository[{index}]"), reason));
         }
     }
-    let reserved = [settings::ALERT_SECRET_PREFIX, backup::SECRET_PREFIX];
+    if !document.outgoing.secret().is_none_or(has_secret) {
+        let reason =
+            "its password is not stored on this host; set both with `sanctum outgoing set`";
+        return Err(CheckError::new("outgoing.proxy_user", reason));
+    }
+    let reserved = [
+        settings::ALERT_SECRET_PREFIX,
+        backup::SECRET_PREFIX,
+        settings::PROXY_SECRET,
+    ];
     let has_secret =
         &|name: &str| !reserved.iter().any(|prefix| name.starts_with(prefix)) && has_secret(name);
     let has_password = &|name: &str| name != settings::KEYTAB_SECRET && has_secret(name);

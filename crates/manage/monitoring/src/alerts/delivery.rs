@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket};
+use std::time::Duration;
 
 use api::Secret;
 use events::Severity;
@@ -13,13 +14,33 @@ use tokio::time::timeout;
 
 use super::message::{Message, ntfy_topic};
 use super::rules::Rule;
-use super::{mail, problems};
+use super::{mail, problems, web};
 use crate::limits;
 
 /// The mail recipients that did not get a message, with the reason for each.
 pub(super) type Refused = BTreeMap<u64, String>;
 
 pub(super) type Failed = Box<dyn Error + Send + Sync>;
+
+/// Why a message reached no destination.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) text: String,
+    /// See [`web::Rejection::wait`].
+    pub(super) wait: Option<Duration>,
+}
+
+impl<E: Into<Failed>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        Self {
+            text: describe(&error),
+            wait: error
+                .downcast_ref::<web::Rejection>()
+                .and_then(|it| it.wait),
+        }
+    }
+}
 
 /// Sends a test message from `host`, bypassing the alert's filter and queue.
 ///
@@ -35,7 +56,8 @@ pub async fn send_test(rule: &Rule, host: &str, user: &str) -> Result<(), String
         events,
         more: 0,
     };
-    let refused = Vec::from_iter(send(rule.clone(), message).await?.into_values());
+    let sent = send(rule.clone(), message).await;
+    let refused = Vec::from_iter(sent.map_err(|failure| failure.text)?.into_values());
     match refused.is_empty() {
         true => Ok(()),
         false => Err(format!(
@@ -46,12 +68,10 @@ pub async fn send_test(rule: &Rule, host: &str, user: &str) -> Result<(), String
 }
 
 /// Makes one delivery attempt.
-pub(super) async fn send(rule: Rule, message: Message) -> Result<Refused, String> {
+pub(super) async fn send(rule: Rule, message: Message) -> Result<Refused, Failure> {
     let alert = rule.alert.clone();
     if let Some(mail) = alert.mail {
-        return Box::pin(mail::send(rule, mail, &message))
-            .await
-            .map_err(|error| describe(&error));
+        return Ok(Box::pin(mail::send(rule, mail, &message)).await?);
     }
     let attempt = Box::pin(async {
         match (alert.webhook, alert.syslog) {
@@ -65,8 +85,7 @@ pub(super) async fn send(rule: Rule, message: Message) -> Result<Refused, String
     let sent = timeout(limits::ALERT_ANSWER_MAX, attempt)
         .await
         .map_err(|_| timed_out())?;
-    sent.map(|()| Refused::new())
-        .map_err(|error| describe(&error))
+    sent.map(|()| Refused::new()).map_err(Failure::from)
 }
 
 pub(super) fn timed_out() -> String {
@@ -78,19 +97,7 @@ pub(super) fn timed_out() -> String {
 
 /// The error with all its causes, and no secret.
 pub(super) fn describe(error: &Failed) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        if !text.contains(&error.to_string()) {
-            text = format!("{text}: {error}");
-        }
-        cause = error.source();
-    }
-    // This is how rustls reports a response in plain text.
-    if text.contains("InvalidContentType") {
-        return "the server does not use TLS on this port".to_owned();
-    }
-    problems::one_line(&text)
+    problems::one_line(&outgoing::describe(error.as_ref()))
 }
 
 async fn to_webhook(rule: Rule, webhook: Webhook, message: &Message) -> Result<(), Failed> {
@@ -111,7 +118,6 @@ async fn to_webhook(rule: Rule, webhook: Webhook, message: &Message) -> Result<(
         user_text::trim(url.expose()),
         token.as_ref().map(Secret::expose),
     );
-    let time = limits::ALERT_ANSWER_MAX;
     let body = match format {
         WebhookFormat::Generic => message.generic(),
         WebhookFormat::Slack => message.slack(),
@@ -119,11 +125,11 @@ async fn to_webhook(rule: Rule, webhook: Webhook, message: &Message) -> Result<(
         WebhookFormat::Discord => message.discord(),
         WebhookFormat::Ntfy => {
             let (root, topic) = ntfy_topic(url)?;
-            return Ok(api::client::post(&root, token, &message.ntfy(topic), time).await?);
+            return web::notify(&root, token, Some(message.ntfy(topic))).await;
         }
-        WebhookFormat::Heartbeat => return Ok(api::client::ping(url, token, time).await?),
+        WebhookFormat::Heartbeat => return web::notify(url, token, None).await,
     };
-    Ok(api::client::post(url, token, &body, time).await?)
+    web::notify(url, token, Some(body)).await
 }
 
 /// Tries each address of the server. Blocks.

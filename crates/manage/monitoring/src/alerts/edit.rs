@@ -106,6 +106,8 @@ fn apply(alert: &mut Alert, change: &AlertChange, store: Store<'_>) -> Result<()
         ("to", change.to.is_some(), is_mail),
         ("user", change.user.is_some(), is_mail),
         ("password", change.password.is_some(), is_mail),
+        ("oauth_tenant", change.oauth_tenant.is_some(), is_mail),
+        ("oauth_client_id", change.oauth_client_id.is_some(), is_mail),
         (
             "protocol",
             change.protocol.is_some(),
@@ -215,8 +217,30 @@ fn apply_mail(mail: &mut Mail, change: &AlertChange, store: Store<'_>) -> Result
         (mail.password_file, mail.password_secret) =
             (None, Some(store("password", password.expose())?));
     }
+    apply_oauth(mail, change)?;
     if mail.user.is_some() != (mail.password_file.is_some() || mail.password_secret.is_some()) {
         return Err("SMTP authentication needs both a user name and a password".to_owned());
+    }
+    Ok(())
+}
+
+fn apply_oauth(mail: &mut Mail, change: &AlertChange) -> Result<(), String> {
+    let had_oauth = mail.oauth.is_some();
+    match change.oauth_tenant.as_deref().map(trim) {
+        None => {}
+        Some("") => mail.oauth = None,
+        Some(tenant) => tenant.clone_into(&mut mail.oauth.get_or_insert_default().tenant),
+    }
+    match (&mut mail.oauth, change.oauth_client_id.as_deref().map(trim)) {
+        (_, None) | (None, Some("")) => {}
+        (Some(oauth), Some(id)) => id.clone_into(&mut oauth.client_id),
+        (None, Some(_)) => return Err("OAuth needs a tenant".to_owned()),
+    }
+    // The stored secret must not be sent to another kind of server.
+    if had_oauth != mail.oauth.is_some() && mail.user.is_some() && change.password.is_none() {
+        return Err(
+            "give the client secret or the new password when you turn OAuth on or off".to_owned(),
+        );
     }
     Ok(())
 }
@@ -229,7 +253,7 @@ fn apply_webhook(
     if let Some(url) = &change.url {
         let (scheme, rest) = trim(url.expose()).split_once(':').unwrap_or_default();
         let url = &format!("{}:{rest}", scheme.to_ascii_lowercase());
-        api::client::url_origin(url)
+        super::web::url_origin(url)
             .ok_or("the URL must be valid and start with https:// or http://")?;
         if webhook.format == WebhookFormat::Ntfy {
             ntfy_topic(url)?;

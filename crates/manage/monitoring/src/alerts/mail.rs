@@ -4,34 +4,27 @@ use std::collections::BTreeMap;
 
 use lettre::address::Envelope;
 use lettre::message::{Mailbox, SinglePart};
-use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::extension::ClientId;
-use lettre::{AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
-use settings::{Mail, MailTls};
+use settings::Mail;
 use tasks::blocking;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::delivery::{Failed, Refused, describe, timed_out};
 use super::destination::of_recipient;
 use super::message::Message;
 use super::rules::Rule;
+use super::{smtp, web};
 use crate::limits;
 
 /// Sends each recipient the notifications that it lacks. Fails if every recipient of the alert fails.
 pub(super) async fn send(rule: Rule, mail: Mail, content: &Message) -> Result<Refused, Failed> {
     let deadline = Instant::from_std(tasks::now()) + limits::ALERT_ANSWER_MAX;
     let (from, count) = (mail.from.parse::<Mailbox>()?, rule.destinations().len());
-    let (settings, domain) = (mail.clone(), from.email.domain().to_owned());
-    // Reads the certificate authorities of this host, and the password.
-    let transport = timeout_at(
-        deadline,
-        blocking(move || mail_server(&rule, &settings, &domain)),
-    );
-    let transport = transport
-        .await
-        .map_err(|_| "timed out reading the password file")???;
+    let login = timeout_at(deadline, Box::pin(login(rule, &mail))).await;
+    let login = login.map_err(|_| "timed out getting the password or access token")??;
     let client = Client {
-        transport,
+        login,
         mail: &mail,
         from,
         deadline,
@@ -57,7 +50,8 @@ pub(super) async fn send(rule: Rule, mail: Mail, content: &Message) -> Result<Re
         .collect();
     match failures.first() {
         Some((_, error)) if refused.len() == count => {
-            Err(format!("{}: {error}", server_name(&mail)).into())
+            let (host, port) = smtp::endpoint(&mail);
+            Err(format!("{host} port {port}: {error}").into())
         }
         _ => Ok(refused),
     }
@@ -90,7 +84,7 @@ fn is_login_failure(error: &Failed) -> bool {
 }
 
 struct Client<'a> {
-    transport: AsyncSmtpTransport<Tokio1Executor>,
+    login: Option<Credentials>,
     mail: &'a Mail,
     from: Mailbox,
     deadline: Instant,
@@ -126,21 +120,27 @@ impl Client<'_> {
             }
         }
         let message = message.singlepart(SinglePart::plain(content.text()))?;
-        timeout_at(self.deadline, self.transport.send(message))
+        let mechanisms = match self.mail.oauth {
+            Some(_) => &[Mechanism::Xoauth2][..],
+            None => &[Mechanism::Plain, Mechanism::Login],
+        };
+        let transaction = Box::pin(async {
+            let mut connection = smtp::connect(self.mail, &hello_name(domain)).await?;
+            if let Some(login) = &self.login {
+                connection.auth(mechanisms, login).await?;
+            }
+            connection
+                .send(message.envelope(), &message.formatted())
+                .await?;
+            Ok::<_, Failed>(connection)
+        });
+        let mut connection = timeout_at(self.deadline, transaction)
             .await
             .map_err(|_| timed_out())??;
+        // The server has accepted the message, whatever it replies to this.
+        let _ = timeout(limits::ALERT_TICK, connection.quit()).await;
         Ok(())
     }
-}
-
-fn server_name(mail: &Mail) -> String {
-    let (host, port) = mail.endpoint();
-    let default_port = match mail.tls {
-        MailTls::Starttls => 587,
-        MailTls::Always => 465,
-        MailTls::Never => 25,
-    };
-    format!("{host} port {}", port.unwrap_or(default_port))
 }
 
 /// The name for EHLO. Mail servers want a fully qualified one, so a bare host name gets the sender's domain.
@@ -158,28 +158,17 @@ fn hello_name(domain: &str) -> ClientId {
     })
 }
 
-fn mail_server(
-    rule: &Rule,
-    mail: &Mail,
-    domain: &str,
-) -> Result<AsyncSmtpTransport<Tokio1Executor>, Failed> {
-    let (server, port) = mail.endpoint();
-    let mut transport = match mail.tls {
-        MailTls::Starttls => AsyncSmtpTransport::<Tokio1Executor>::starttls_relay(server)?,
-        MailTls::Always => AsyncSmtpTransport::<Tokio1Executor>::relay(server)?,
-        MailTls::Never => AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server),
+/// The user with the password, or with an access token.
+async fn login(rule: Rule, mail: &Mail) -> Result<Option<Credentials>, Failed> {
+    let (name, file) = (mail.password_secret.clone(), mail.password_file.clone());
+    let password = blocking(move || rule.secret(name.as_deref(), file.as_deref())).await??;
+    let Some((user, mut secret)) = mail.user.clone().zip(password) else {
+        return Ok(None);
     };
-    transport = transport.hello_name(hello_name(domain));
-    if let Some(port) = port {
-        transport = transport.port(port);
+    if let Some(oauth) = &mail.oauth {
+        let token = web::access_token(oauth, &secret).await;
+        secret =
+            token.map_err(|error| format!("cannot get an access token: {}", describe(&error)))?;
     }
-    let password = rule.secret(
-        mail.password_secret.as_deref(),
-        mail.password_file.as_deref(),
-    )?;
-    if let (Some(user), Some(password)) = (&mail.user, password) {
-        transport =
-            transport.credentials(Credentials::new(user.clone(), password.expose().to_owned()));
-    }
-    Ok(transport.timeout(Some(limits::ALERT_ANSWER_MAX)).build())
+    Ok(Some(Credentials::new(user, secret.expose().to_owned())))
 }

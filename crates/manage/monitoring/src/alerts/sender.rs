@@ -1,13 +1,13 @@
 //! Schedules the messages of one stream: one at a time for each alert, with pauses and retries.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use changes::Admin;
 use events::Draft;
 use tokio::task::{Id, JoinSet};
 
-use super::delivery::{Refused, send};
+use super::delivery::{Failure, Refused, send};
 use super::destination::Destinations;
 use super::filter::FAILED;
 use super::ledger::{Ledger, Ledgers, Outcome, Receipt};
@@ -25,6 +25,8 @@ pub(super) struct Channel {
     pub(super) last: Option<Instant>,
     /// Failed attempts in a row.
     pub(super) failures: u32,
+    /// The shortest pause while the server replies "too many requests".
+    backoff: Duration,
     /// The last outcome for the ledger. It is kept because a write to the cluster database can fail.
     outcome: Option<(Receipt, Outcome)>,
 }
@@ -40,16 +42,26 @@ impl Channel {
             0..limits::ALERT_TRIES => limits::ALERT_SHORT_PAUSE,
             _ => limits::ALERT_TRY_AGAIN,
         };
+        // A new URL ends the back-off.
+        let is_limited = pause < self.backoff && self.destinations == rule.destinations();
+        let pause = if is_limited { self.backoff } else { pause };
         self.in_flight.is_none()
             && (ledger.pending() > 0 || retry.is_some() || rule.alert.is_heartbeat())
             && self.last.is_none_or(|last| now >= last + pause)
+    }
+
+    /// Doubles the pause, or takes the longer one that the server asks for.
+    fn back_off(&mut self, wait: Option<Duration>) {
+        let doubled = (self.backoff * 2).max(limits::ALERT_TRY_AGAIN);
+        let pause = wait.map(|wait| wait.max(doubled).min(limits::ALERT_BACKOFF_MAX));
+        self.backoff = pause.unwrap_or_default();
     }
 }
 
 pub(super) struct Sender {
     admin: Admin,
     channels: BTreeMap<String, Channel>,
-    attempts: JoinSet<Result<Refused, String>>,
+    attempts: JoinSet<Result<Refused, Failure>>,
 }
 
 impl Sender {
@@ -86,11 +98,12 @@ impl Sender {
     /// Waits until an attempt ends. Returns `None` if there is no outcome to wait for. Cancel safe.
     pub(super) async fn finished(&mut self) -> Option<()> {
         let joined = self.attempts.join_next_with_id().await?;
-        let (task, result) = joined.unwrap_or_else(|error| (error.id(), Err(error.to_string())));
+        let (task, result) = joined.unwrap_or_else(|error| (error.id(), Err(error.into())));
         let (channel, receipt) = self.channels.values_mut().find_map(|channel| {
             let (_, receipt) = channel.in_flight.take_if(|(id, _)| *id == task)?;
             Some((channel, receipt))
         })?;
+        channel.back_off(result.as_ref().err().and_then(|failure| failure.wait));
         let error = match result {
             Ok(refused) => {
                 let mut reached = channel.destinations.clone();
@@ -99,9 +112,13 @@ impl Sender {
                 channel.outcome = Some((receipt, Outcome::Sent { reached, refused }));
                 return Some(());
             }
-            Err(error) => error,
+            Err(failure) => failure.text,
         };
         channel.failures = channel.failures.saturating_add(1);
+        // Health must not stay silent during a long pause.
+        if channel.backoff > limits::ALERT_TRY_AGAIN {
+            channel.failures = channel.failures.max(limits::ALERT_TRIES);
+        }
         if channel.failures == limits::ALERT_TRIES {
             let message = format!(
                 "Alert \"{}\" cannot be delivered; events are queued",
@@ -135,5 +152,20 @@ impl Sender {
     /// Forgets deleted alerts.
     pub(super) fn retain(&mut self, ledgers: &Ledgers) {
         self.channels.retain(|id, _| ledgers.contains_key(id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_requests_lengthen_the_pause_until_another_result() {
+        let mut channel = Channel::default();
+        let pauses = [Some(0), Some(1), Some(500), Some(0), Some(u64::MAX), None].map(|seconds| {
+            channel.back_off(seconds.map(Duration::from_secs));
+            channel.backoff.as_secs()
+        });
+        assert_eq!(pauses, [30, 60, 500, 1000, 3600, 0]);
     }
 }

@@ -62,9 +62,14 @@ pub fn of_other_nodes(node: &Node) -> Vec<Rule> {
         .collect()
 }
 
-/// A heartbeat in a host's settings reports on that host alone.
+/// A heartbeat in a host's settings reports on that host alone. A node of release 30bc503b cannot decode an alert with OAuth.
 fn is_published(rule: &Rule) -> bool {
-    rule.scope == AlertScope::Host && !rule.alert.is_heartbeat()
+    let has_oauth = rule
+        .alert
+        .mail
+        .as_ref()
+        .is_some_and(|mail| mail.oauth.is_some());
+    rule.scope == AlertScope::Host && !rule.alert.is_heartbeat() && !has_oauth
 }
 
 impl Shared {

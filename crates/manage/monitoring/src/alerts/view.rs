@@ -53,7 +53,7 @@ pub fn view(rule: &Rule, monitor: &Monitor, node: Option<&Node>) -> AlertView {
             Some(file) => file.display().to_string(),
             None => rule
                 .url()
-                .and_then(api::client::url_origin)
+                .and_then(super::web::url_origin)
                 .unwrap_or_default(),
         };
         view.has_token = webhook.token_file.is_some() || webhook.token_secret.is_some();
@@ -77,6 +77,8 @@ fn mail_view(mail: &Mail) -> AlertView {
         from: Some(mail.from.clone()),
         to: mail.to.clone(),
         user: mail.user.clone(),
+        oauth_tenant: mail.oauth.as_ref().map(|it| it.tenant.clone()),
+        oauth_client_id: mail.oauth.as_ref().map(|it| it.client_id.clone()),
         ..AlertView::default()
     }
 }

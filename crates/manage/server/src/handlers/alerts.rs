@@ -35,6 +35,7 @@ async fn show(app: App, name: String) -> Result<AlertView> {
 }
 
 async fn add(app: App, by: By, new: NewAlert) -> Result<AlertView> {
+    check_oauth(&app, &new.settings)?;
     let name = new.name.clone();
     let taken = rules(&app)
         .await?
@@ -54,12 +55,29 @@ async fn add(app: App, by: By, new: NewAlert) -> Result<AlertView> {
 }
 
 async fn change(app: App, name: String, by: By, change: AlertChange) -> Result<AlertView> {
+    check_oauth(&app, &change)?;
     let Rule { scope, alert, .. } = find(&app, &name).await?;
     edit(&app, by, scope, "change", &name, move |set| {
         set.change(&alert.name, &change)
     })
     .await?;
     show(app, name).await
+}
+
+/// A node of an earlier release could then read none of the cluster's alerts.
+fn check_oauth(app: &App, change: &AlertChange) -> Result<()> {
+    let level = app.cluster().node().map(|node| {
+        node.member()
+            .voter()
+            .look(|state| state.settings.feature_level)
+    });
+    if change.oauth_tenant.is_some() && level.is_some_and(|level| level < cluster::SITES) {
+        return Err(
+            problem!(Refused, "this cluster's feature level does not allow OAuth")
+                .next("finish the upgrade of all nodes"),
+        );
+    }
+    Ok(())
 }
 
 async fn remove(app: App, name: String, by: By) -> Result<AlertView> {

@@ -43,6 +43,15 @@ async fn open(
     socket: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Failed> {
     if !is_from_here(&caller, &headers) {
+        // A browser does not show why a WebSocket was refused.
+        let refused = Draft::warning(
+            "vm-console-refused",
+            &name,
+            "A VM console was refused, because the request's Origin does not match its Host",
+        );
+        let next = "if the console is behind a reverse proxy, have it pass the Host header with its port; in nginx, `$http_host`";
+        app.events()
+            .record(refused.by(&caller.name).next_step(next).provoked());
         let problem = problem!(
             Forbidden,
             "cross-origin requests for a VM console are not allowed"
