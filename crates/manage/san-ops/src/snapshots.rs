@@ -4,6 +4,8 @@ pub(crate) mod script;
 
 use std::sync::Arc;
 
+use std::path::{Path, PathBuf};
+
 use api::snapshot::SnapshotEstimate;
 use api::task::{ObjectType, TaskObject};
 use api::{Code, Problem, Result, problem};
@@ -131,13 +133,43 @@ impl Creation {
     }
 }
 
+/// While this file exists, no snapshot of the pool expires.
+pub(crate) fn hold_file(data_dir: &Path, pool_id: &str) -> PathBuf {
+    data_dir.join(format!("pool-{pool_id}.keep-snapshots"))
+}
+
+/// Refuses to expire a snapshot of a pool that has lost writes, until the administrator has checked its disks.
+async fn check_not_held(admin: &Admin, device: &str) -> Result<()> {
+    let current = admin.current()?;
+    let Some(pool) = current.document.iscsi.pool_of(device) else {
+        return Ok(());
+    };
+    let hold = hold_file(admin.data_dir().path(), &pool.id);
+    let advice = format!(
+        "check or restore its disks, then delete {} on the SAN",
+        hold.display()
+    );
+    if admin
+        .look(move |_| Ok(hold.try_exists().unwrap_or(true)))
+        .await?
+    {
+        return Err(problem!(
+            Refused,
+            "old snapshots are kept because the NFS server of pool {} has lost writes",
+            pool.name
+        )
+        .next(advice));
+    }
+    Ok(())
+}
+
 /// Deletes a snapshot for a retention policy. Every expiry of a snapshot passes this function.
 pub(crate) async fn expire(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Result<()> {
     if is_expiry_suspended(admin).await {
         let what = "old snapshots are kept because the SAN's clock jumped";
         return Err(Problem::new(Code::Refused, what).next(admin.how_to_resume_expiry()));
     }
-    crate::pools::nfs::check_expiry(admin, &snapshot.device).await?;
+    check_not_held(admin, &snapshot.device).await?;
     delete(admin, by, snapshot).await
 }
 

@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
 use api::{Result, problem};
-use changes::Admin;
 use jiff::Timestamp;
 use rustix::fs::OFlags;
 use san_config::pool::Pool;
@@ -36,7 +35,7 @@ impl Records {
         Self {
             counter: data_dir.join(format!("pool-{pool_id}.counter")),
             loss: data_dir.join(format!("pool-{pool_id}.lost-writes")),
-            hold: data_dir.join(format!("pool-{pool_id}.keep-snapshots")),
+            hold: crate::snapshots::hold_file(data_dir, pool_id),
         }
     }
 
@@ -135,31 +134,6 @@ pub(crate) fn check_not_stopped(ops: &SanOps, pool: &Pool) -> Result<()> {
         "export the directory with `sync`. To resume the pool, delete {} on the SAN. Then check the file systems of its VMs, or restore them",
         record.loss.display()
     )))
-}
-
-/// Refuses to expire a snapshot of a pool that has lost writes, until the administrator has checked its disks.
-pub(crate) async fn check_expiry(admin: &Admin, device: &str) -> Result<()> {
-    let current = admin.current()?;
-    let Some(pool) = current.document.iscsi.pool_of(device) else {
-        return Ok(());
-    };
-    let hold = Records::new(admin.data_dir().path(), &pool.id).hold;
-    let advice = format!(
-        "check or restore its disks, then delete {} on the SAN",
-        hold.display()
-    );
-    if admin
-        .look(move |_| Ok(hold.try_exists().unwrap_or(true)))
-        .await?
-    {
-        return Err(problem!(
-            Refused,
-            "old snapshots are kept because the NFS server of pool {} has lost writes",
-            pool.name
-        )
-        .next(advice));
-    }
-    Ok(())
 }
 
 /// Keeps the disks of a pool stopped until the administrator deletes the record of its loss, and exempts their backups and
