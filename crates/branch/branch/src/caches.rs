@@ -295,7 +295,7 @@ impl HostedCaches {
         let config = match &server.thumbprint {
             Some(thumbprint) => pinned(thumbprint)?,
             // Reads whom the system trusts.
-            None => boxed::spawn_blocking(crate::origin::trusting).await??,
+            None => boxed::spawn_blocking(|| outgoing::client(None)).await??,
         };
         let mut http = HttpConnector::new();
         http.enforce_http(false);

@@ -2,9 +2,8 @@
 
 pub(crate) mod script;
 
-use std::sync::Arc;
-
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use api::snapshot::SnapshotEstimate;
 use api::task::{ObjectType, TaskObject};
