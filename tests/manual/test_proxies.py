@@ -58,9 +58,9 @@ def squid(context):
     )
 
 
-def minio(context):
+def minio(context, port):
     """Returns the URL of a bucket. The server's CA is in `company-ca.pem`."""
-    program, place, port = programs.target_dir() / "minio/bin/minio", context.directory / "minio", ports.free_port()
+    program, place = programs.target_dir() / "minio/bin/minio", context.directory / "minio"
     if not program.exists():
         pytest.skip(f"{program} is not installed: it needs micromamba")
     shutil.copy(issue_certificate(place, "127.0.0.1"), context.directory / "company-ca.pem")
@@ -75,7 +75,7 @@ def minio(context):
 
 @case(seconds=300)
 def test_a_backup_and_its_restore_pass_squid_and_a_private_ca(context):
-    site, proxy, bucket = Site(context, "ext4"), squid(context), minio(context)
+    site, proxy, bucket = Site(context, "ext4"), squid(context), minio(context, ports.free_port())
     secret, password = context.directory / "secret.txt", context.directory / "proxy-password.txt"
     secret.write_text(SECRET)
     options = ("--s3", bucket, "--access-key", USER, "--secret-file", secret)
@@ -128,11 +128,15 @@ class Headers(http.server.BaseHTTPRequestHandler):
 
 @case(seconds=120)
 def test_the_branch_cache_uses_the_proxy_and_keeps_its_password(context):
-    proxy, bucket, data = squid(context), minio(context), context.directory / "branch"
+    # The branch cache tunnels only to port 443.
+    proxy, bucket, data = squid(context), minio(context, 443), context.directory / "branch"
     sanctumd, origin = programs.directory() / "sanctumd", serve(context, Headers).replace("127.0.0.1", HOST)
-    subprocess.run([sanctumd, "init", "--role=branch", "--data-dir", data], check=True, timeout=60, capture_output=True)
+    port = ports.free_port()
+    init = [sanctumd, "init", "--role=branch", f"--console=127.0.0.1:{port}", "--data-dir", data]
+    subprocess.run(init, check=True, timeout=60, capture_output=True)
     cli = Cli(programs.directory(), data / "api.sock")
-    started(context, [sanctumd, "run", "--data-dir", data], 7260)
+    started(context, [sanctumd, "run", "--data-dir", data], port)
+    wait.until("the socket exists", cli.socket.exists, 30)
     cli.run("branch", "set", "--mode=local")
 
     def get(url, *options):
@@ -154,6 +158,7 @@ def test_the_branch_cache_uses_the_proxy_and_keeps_its_password(context):
 @case(seconds=120)
 def test_the_console_sets_the_proxy(context):
     with single_host(context) as host, desk(host) as browser:
+        host.add("anna", "administrator")
         window = browser.window("anna")
         window.open("/settings")
         window.press("Outgoing connections")
