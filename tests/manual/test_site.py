@@ -158,6 +158,8 @@ def test_one_server_grows_and_only_current_nodes_administer(site):
         assert key.send(NODE1, 7261, "vm-snapshot", {}) == 403
         assert key.send(NODE1, 7260, "site-directory", "/srv/taken") == 403
     assert "on node1" in node.check("sanctum site add-pool third --path /srv/third 2>&1")
+    node.check("sanctum outgoing set --proxy proxy.test:3128")
+    assert "proxy.test:3128" in node.check("sanctum settings show --socket /run/sanctum/san/api.sock")
 
     # Another site cannot take a managed host, and a host that leaves is reported.
     other = site.host("san2")

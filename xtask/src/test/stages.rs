@@ -210,6 +210,7 @@ const MYPY: Stage = Stage {
 const ANSIBLE_TYPES: Stage = Stage {
     name: "mypy-ansible",
     about: "types of the Ansible collection",
+    minutes: 4,
     work: Work::Check(|plan| Ok(commands::mypy_of_ansible(plan.root))),
     ..MYPY
 };

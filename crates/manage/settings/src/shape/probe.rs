@@ -139,6 +139,7 @@ mod tests {
                 "iscsi",
                 "initiator",
                 "branch",
+                "outgoing",
                 "alert",
                 "repository",
                 "schedule",
