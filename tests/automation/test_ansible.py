@@ -437,7 +437,7 @@ def test_long_a_site_grows(site):  # noqa: F811
     assert_no_secrets(desk, outputs, hosts)
 
 
-def test_long_a_vm_changes_and_keeps_its_disks(site, home):  # noqa: F811
+def test_a_vm_changes_and_keeps_its_disks(site, home):  # noqa: F811
     node = site.host("node1")
     node.check("sanctum site prepare")
     shutil.copytree(home / ".ansible/collections", node.home / "collections")

@@ -185,5 +185,7 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         # `device-failed` stays for five minutes after a disk's last error.
         until("the pool resumes", lambda: failing(san) <= {"device-failed"})
         assert "unavailable" not in san.run(san.line("pool", "list"))
+        notes = [device["live"].get("notes") for device in san.ask("device", "list")]
+        assert "load the device" not in str(notes), notes
         sanctum(node, "vm", "start", "vm", seconds=HANG)
         until("the guest boots again and counts", lambda: look()[1] > 1 and look()[0] != count)
