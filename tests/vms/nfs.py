@@ -59,6 +59,11 @@ class NfsSan(Appliance):
 
     def start(self) -> None:
         self.run(f"sanctumd init --data-dir {DATA}/s --portal {CLIENT} --size {8 * MIB} --listen {CLIENT}:{MACHINE_PORT}")
+        self.start_again()
+
+    def start_again(self) -> None:
+        self.run("busybox killall -9 sanctumd || true")
+        self.guest.until("! busybox pidof sanctumd")
         self.run(f"sanctumd run --data-dir {DATA}/s >/dev/ttyS0 2>&1 &")
         self.guest.until(self.line("status"), 120)
 

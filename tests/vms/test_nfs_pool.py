@@ -178,6 +178,10 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         assert "lost acknowledged writes" in ask(node, "cluster", "pool", "show", "main", seconds=HANG)["error"]
         count, boots = look()
         assert boots == 1
+        san.start_again()
+        assert "load the device" in str([device["live"].get("notes") for device in san.ask("device", "list")])
+        until("health reports the loss after a restart", lambda: "pool-lost-writes" in failing(san))
+        assert look() == [count, boots]
 
         (check,) = (it for it in san.ask("health")["checks"] if it["name"] == "pool-lost-writes")
         (record,) = re.findall(r"delete (/\S+)", str(check))

@@ -139,7 +139,9 @@ fn options(flags: &Run, dir: &DataDir, document: &Document) -> Options {
         shards: usize::from(flags.shards.unwrap_or(service.shards)),
         driver,
         spin: Duration::from_micros(service.spin_us.into()),
-        opener: Opener::default().checked(move |path, file| own.may_serve(path, file)),
+        opener: Opener::default()
+            .checked(move |path, file| own.may_serve(path, file))
+            .abandoning(san_ops::lost_images(dir.path(), &document.iscsi)),
         ..Options::new(dir.path())
     }
 }

@@ -118,6 +118,28 @@ impl Opener {
         }
     }
 
+    /// Stops an image for which `is_lost` holds before it serves a command. See [`Service::abandon_device`].
+    #[must_use]
+    pub fn abandoning(self, is_lost: impl Fn(&Path) -> bool + Send + Sync + 'static) -> Self {
+        let is_lost = Arc::new(is_lost);
+        let stopped = |open: Arc<Open>| -> Arc<Open> {
+            let is_lost = Arc::clone(&is_lost);
+            Arc::new(move |backing, mode| {
+                let disk = open(backing, mode)?;
+                if let Some(file) = disk.maintenance()
+                    && backing.path().is_some_and(&*is_lost)
+                {
+                    file.abandon();
+                }
+                Ok(disk)
+            })
+        };
+        Self {
+            patient: stopped(self.patient),
+            at_once: stopped(self.at_once),
+        }
+    }
+
     pub(crate) fn open(
         &self,
         backing: &Backing,

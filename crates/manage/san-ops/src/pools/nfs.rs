@@ -4,6 +4,7 @@
 //! directory, and then copies it to the data directory. If the server returns less than that copy, it has lost writes.
 //! The copy also shows that the directory belongs to this SAN, and not to one that is off.
 
+use std::collections::{HashMap, HashSet};
 use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -14,6 +15,7 @@ use api::health::HealthStatus::{Critical, Warning};
 use api::{Result, problem};
 use jiff::Timestamp;
 use rustix::fs::OFlags;
+use san_config::Config;
 use san_config::pool::Pool;
 
 use crate::SanOps;
@@ -134,6 +136,23 @@ pub(crate) fn check_not_stopped(ops: &SanOps, pool: &Pool) -> Result<()> {
         "export the directory with `sync`. To resume the pool, delete {} on the SAN. Then check the file systems of its VMs, or restore them",
         record.loss.display()
     )))
+}
+
+/// Tells whether an image of `config` is in a pool whose loss is recorded. The SAN starts before the monitor does. Blocks.
+pub fn lost_images(data_dir: &Path, config: &Config) -> impl Fn(&Path) -> bool + use<> {
+    let mut records = HashMap::new();
+    for pool in &config.pools {
+        let volumes = HashSet::<_>::from_iter(pool.volumes.iter().map(|volume| &volume.device));
+        for device in config
+            .devices
+            .iter()
+            .filter(|it| volumes.contains(&it.name))
+        {
+            let loss = Records::new(data_dir, &pool.id).loss;
+            records.extend(device.backing.path().map(|path| (path.to_owned(), loss)));
+        }
+    }
+    move |image| records.get(image).is_some_and(|loss| loss.exists())
 }
 
 /// Keeps the disks of a pool stopped until the administrator deletes the record of its loss, and exempts their backups and

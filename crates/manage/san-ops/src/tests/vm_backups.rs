@@ -140,7 +140,13 @@ async fn a_loss_stops_the_pool_and_holds_its_backups() {
     };
     assert!(checkpoints() > 0);
 
+    let is_lost = crate::lost_images(ops.data_dir().path(), &ops.san().config());
+    let config = ops.san().config();
+    let image = config.devices.iter().find(|it| it.name == *device);
+    let image = image.unwrap().backing.path().unwrap();
+    assert!(!is_lost(image));
     std::fs::write(&record, "").unwrap();
+    assert!(is_lost(image) && !is_lost(&image.with_extension("other")));
     assert!(pools::nfs::stop_after_loss(&ops, &pool).await.is_some());
     let stopped = async {
         while ops.san().device(device).unwrap().notes.is_empty() {

@@ -74,3 +74,29 @@ fn a_file_that_may_not_be_served_is_not_ready_and_says_why() {
     assert_eq!(state(), DeviceState::Ready);
     runtime.block_on(service.shutdown()).unwrap();
 }
+
+#[test]
+fn a_lost_image_is_stopped_from_the_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = image(directory.path(), CacheMode::None);
+    let backing = &config.devices[0].backing;
+    let store = BesideStore::for_device(backing, "ram", directory.path()).unwrap();
+    store.load_or_create().unwrap();
+    let is_lost = Arc::new(Mutex::new(true));
+    let asked = Arc::clone(&is_lost);
+    let options = Options {
+        shards: 1,
+        opener: Opener::default().abandoning(move |_| *asked.lock()),
+        ..Options::new(directory.path())
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let (sender, _notices) = mpsc::channel(1024);
+    let started = Service::start(options, config, Secrets::new(), sender);
+    let service = runtime.block_on(started).unwrap();
+    let is_stopped = || format!("{:?}", service.devices()[0].notes).contains("load the device");
+    assert!(is_stopped(), "{:?}", service.devices());
+    *is_lost.lock() = false;
+    runtime.block_on(service.retry_device("ram")).unwrap();
+    assert!(!is_stopped());
+    runtime.block_on(service.shutdown()).unwrap();
+}
