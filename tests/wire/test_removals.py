@@ -8,8 +8,9 @@ import pytest
 
 from harness.cli import CommandFailed
 from harness.runner import Context, case
-from wire.clusters import Cluster
-from wire.support import disk, sanctum
+from initiator import reservations as pr
+from wire.clusters import Cluster, key
+from wire.support import disk, log_in, sanctum
 
 
 def _on_a_terminal(context: Context, answer: str, *words: str) -> str:
@@ -59,3 +60,20 @@ def test_the_lun_of_a_cluster_needs_force(context: Context):
     assert cli.settings() == before
     cli.run(*remove, "--force")
     assert cli.device(lun.device.name).get("lun") is None
+
+
+@case(needs=("sanctum", "aptpl"))
+def test_the_data_of_a_reserved_cluster_disk_is_kept(context: Context):
+    cli = sanctum(context).cli
+    target = disk(context)
+    device, session = target.luns[0].device.name, log_in(context, target)
+    cluster = Cluster(context, device)
+    assert cluster.enrol() == "ok"
+    cluster.give(5, session)
+    pr.register_and_ignore(session, key(5), aptpl=True).good()
+    pr.reserve(session, key(5), pr.WRITE_EXCLUSIVE_REGISTRANTS).good()
+    cli.run("lun", "remove", target.name, str(target.luns[0].number), "--force")
+    with pytest.raises(CommandFailed, match="a node of a failover cluster has reserved it"):
+        cli.run("device", "delete", device, "--delete-file")
+    cli.run("device", "release", device)
+    cli.run("device", "delete", device, "--delete-file")

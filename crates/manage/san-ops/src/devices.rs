@@ -327,6 +327,17 @@ pub async fn remove(admin: Admin, name: String, by: By, request: DeviceRemoval) 
     if !delete_file {
         return remove_device(admin, by, name, false).await;
     }
+    // Its LUN may have been removed by force while a role uses it.
+    let live = admin.san().device(&name);
+    if live.is_some_and(|live| live.cluster.is_some() && live.reservations.kind.is_some()) {
+        return Err(problem!(
+            InUse,
+            "cannot delete the data of device {name}: a node of a failover cluster has reserved it"
+        )
+        .next(format!(
+            "run `sanctum cluster disk remove` on a node, then `sanctum device release {name}` here"
+        )));
+    }
     if image.is_none() && !is_ours(&admin, &name)? {
         // An administrator has chosen it.
         let next = "delete the device without --delete-file, or ask an administrator";
