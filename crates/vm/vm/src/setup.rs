@@ -339,7 +339,24 @@ mod tests {
     #[test]
     fn machine_types_offer_uso_from_8_2() {
         let kinds = ["pc-q35-7.2", "pc-q35-8.1", "pc-q35-8.2", "pc-i440fx-10.0"];
-        assert_eq!(kinds.map(devices::offers_uso), [false, false, true, true]);
+        assert_eq!(
+            kinds.map(|kind| devices::is_at_least(kind, [8, 2])),
+            [false, false, true, true]
+        );
+    }
+
+    #[test]
+    fn new_hardware_has_no_tunnel_offloads() {
+        let turns_off = |kind: &str, hardware: u8| {
+            let machine: cluster::machine::Machine = serde_json::from_value(json!({
+                "identity": "5f0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d", "kind": kind, "processors": 1, "model": "qemu64",
+                "memory": 64, "hardware": hardware, "cards": [{"number": 0, "bridge": "br0", "address": "52:54:00:12:34:56"}]
+            })).unwrap();
+            devices::nic_device(&machine, &machine.cards[0])["guest_tunnel"] == false
+        };
+        assert!(turns_off("pc-q35-10.2", 3) && turns_off("pc-q35-11.1", 3));
+        // An older QEMU lacks the property, and a running VM must keep its features.
+        assert!(!turns_off("pc-q35-10.1", 3) && !turns_off("pc-q35-11.1", 2));
     }
 
     #[test]

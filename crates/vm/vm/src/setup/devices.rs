@@ -152,8 +152,20 @@ pub(crate) fn nic_device(machine: &Machine, card: &Card) -> Value {
         device["bootindex"] = index.into();
     }
     // A guest that uses UDP segmentation offload cannot migrate to a host before Linux 6.2.
-    if card.model.is_virtio() && machine.hardware >= Some(1) && offers_uso(&machine.kind) {
+    if card.model.is_virtio() && machine.hardware >= Some(1) && is_at_least(&machine.kind, [8, 2]) {
         for feature in ["host_uso", "guest_uso4", "guest_uso6"] {
+            device[feature] = false.into();
+        }
+    }
+    // The same holds for UDP tunnel offloads and Linux 6.17.
+    if card.model.is_virtio() && machine.hardware >= Some(3) && is_at_least(&machine.kind, [10, 2])
+    {
+        for feature in [
+            "host_tunnel",
+            "host_tunnel_csum",
+            "guest_tunnel",
+            "guest_tunnel_csum",
+        ] {
             device[feature] = false.into();
         }
     }
@@ -175,10 +187,10 @@ fn in_slot(machine: &Machine, mut device: Value, slot: String) -> Value {
     device
 }
 
-/// Whether NICs of a machine type, such as `pc-q35-8.2`, offer UDP segmentation offload by default.
-pub(super) fn offers_uso(kind: &str) -> bool {
+/// Whether a machine type, such as `pc-q35-8.2`, is of this QEMU release or a later one. It decides a NIC's default features.
+pub(super) fn is_at_least(kind: &str, release: [u32; 2]) -> bool {
     let version = kind.rsplit('-').next().unwrap_or_default().split('.');
     version
         .map(|number| number.parse::<u32>().unwrap_or(0))
-        .ge([8, 2])
+        .ge(release)
 }
