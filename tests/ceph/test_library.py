@@ -1,7 +1,9 @@
 """How a host loads and runs librbd."""
 
+import base64
 import contextlib
 import os
+import struct
 from pathlib import Path
 
 import pytest
@@ -45,3 +47,16 @@ def test_long_thread_pools_use_at_most_half_the_cores(group, context):
     clients, most = names.count("msgr-worker-0\n"), max(1, len(os.sched_getaffinity(0)) // 2)
     for pool in ("msgr-worker-", "io_context_pool"):
         assert 1 <= sum(name.startswith(pool) for name in names) <= clients * most, names
+
+
+def test_a_key_of_a_newer_type_is_named(context):
+    conf, keyring = context.directory / "ceph.conf", context.directory / "keyring"
+    conf.write_text("[global]\nmon host = 127.0.0.1:1\n")
+    key = base64.b64encode(struct.pack("<HIIH", 2, 0, 0, 32) + os.urandom(32)).decode()
+    keyring.write_text(f"[client.{USER}]\nkey = {key}\n")
+    host = SanctumServer(context.directory / "host", programs.directory())
+    context.cleanup.callback(host.kill)
+    host.start()
+    files = ("--ceph-conf", str(conf), "--keyring", str(keyring))
+    with pytest.raises(CommandFailed, match=r"aes256k.*librbd1 19\.2\.6.*--key-type aes"):
+        host.cli.run("device", "create", "rbd", "disk", "--pool", POOL, "--size", "1M", *files)
