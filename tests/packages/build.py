@@ -15,6 +15,7 @@ def build(context: Context, version: str) -> list[Path]:
     """The packages, of the programs under test; the client's first."""
     place = context.directory / f"packages-{version}"
     words = ["--bin-dir", str(programs.directory()), "--package-version", version, "--to", str(place)]
+    words += ["--signing-key", str(context.directory / "apt.key")]
     done = subprocess.run(
         [*programs.xtask(), "package", *words],
         cwd=_ROOT, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=400, check=False,

@@ -10,6 +10,8 @@ import time
 import tomllib
 from typing import Any
 
+import pytest
+
 from harness import ports, wait
 from harness.model import MIB
 from harness.runner import Context, case, expect, expect_equal
@@ -101,15 +103,16 @@ def _client_alone(tree: Tree, client: str) -> None:
         expect("SANCTUM_COMPLETE" in tree.place(f"/usr/share/{file}").read_text(), file)
 
 
+@pytest.mark.parametrize("release", ["bookworm", "trixie"])
 @case(seconds=600)
-def test_data_outlives_the_packages(context: Context) -> None:
+def test_data_outlives_the_packages(context: Context, release: str) -> None:
     """Install, set up, store; upgrade (cut off in the middle), downgrade, remove, install again, purge."""
     needs_root()
     begin = time.monotonic()
     old, new = build(context, "0.1.0"), build(context, "0.1.1")
     context.note(f"packed in {time.monotonic() - begin:.0f} s")
     port = ports.free_port("127.0.0.1")
-    with fresh(context) as tree:
+    with fresh(context, release) as tree:
         older, newer = tree.take(old), tree.take(new)
         _client_alone(tree, older[0])
         said = tree.apt("install", older[1])

@@ -72,9 +72,10 @@ def _environment() -> dict[str, str]:
     return {**os.environ, **{f"{kind}_proxy": proxy for kind, proxy in way.items()}}
 
 
-def _bootstrapped() -> Path:
+def _bootstrapped(release: str) -> Path:
     """The tree that all others are copies of."""
     mirror = Mirror.of_this_machine()
+    mirror = Mirror(mirror.uri, release or mirror.release)
     place = programs.target_dir() / "debian" / mirror.release
     ready = place.with_name(f"{mirror.release}.complete")
     place.parent.mkdir(parents=True, exist_ok=True)
@@ -151,9 +152,9 @@ def _prepare(tree: Tree) -> None:
 
 
 @contextlib.contextmanager
-def fresh(context: Context) -> Iterator[Tree]:
+def fresh(context: Context, release: str = "") -> Iterator[Tree]:
     """A copy that nothing was done to yet; all that runs in it ends with the block."""
-    base, directory = _bootstrapped(), context.directory / "tree"
+    base, directory = _bootstrapped(release), context.directory / "tree"
     for name in ("upper", "work", "root"):
         (directory / name).mkdir(parents=True)
     said = directory / "first.log"

@@ -10,7 +10,7 @@ use clap::Args;
 
 use crate::build::{self, PROGRAMS};
 use crate::workspace::target_dir;
-use crate::{console, packages, process, secure_boot};
+use crate::{apt, console, packages, process, secure_boot};
 
 /// What packs, and what the packed programs are built with.
 const TOOLS: [&str; 5] = ["debhelper", "dpkg-dev", "help2man", "libssl-dev", "pkgconf"];
@@ -32,12 +32,15 @@ pub(crate) struct Package {
     /// Where the packages go (default: target/packages)
     #[arg(long, value_name = "DIRECTORY")]
     to: Option<PathBuf>,
+    /// OpenPGP key that signs the apt repository; created if it is missing (default: ~/.config/sanctum/apt.key)
+    #[arg(long, value_name = "FILE")]
+    signing_key: Option<PathBuf>,
 }
 
 impl Package {
-    /// Makes both packages and tells where they are.
+    /// Makes both packages and their apt repository, and prints where the packages are.
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
-        packages::install_only(&TOOLS)?;
+        packages::install_only(&[&TOOLS[..], &apt::TOOLS].concat())?;
         console::build(root)?;
         let target = std::path::absolute(target_dir(root))?;
         let to = match &self.to {
@@ -52,7 +55,15 @@ impl Package {
         let packed = self.pack(root, &place, &programs, optimized);
         let moved = packed.and_then(|()| take(&place, &to));
         fs::remove_dir_all(&place).with_context(|| format!("cannot remove {}", place.display()))?;
-        for package in moved? {
+        let moved = moved?;
+        let default = || Some(std::env::home_dir()?.join(".config/sanctum/apt.key"));
+        let key = self
+            .signing_key
+            .clone()
+            .or_else(default)
+            .context("no home directory: give --signing-key")?;
+        apt::write_repository(&to, &std::path::absolute(key)?)?;
+        for package in moved {
             println!("{}", package.display());
         }
         Ok(true)
