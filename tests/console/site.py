@@ -99,10 +99,13 @@ class Site:
         named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name]
         return [*named, str(programs.directory() / "sanctumd"), *words, "--data-dir", str(self.data)]
 
+    def command(self, *words: str) -> list[str]:
+        """The command line that runs `sanctum` with this service's socket."""
+        return [str(programs.directory() / "sanctum"), "--socket", str(self.data / "api.sock"), *words]
+
     def here(self, *words: str, stdin: str = "", check: bool = True) -> str:
         """`sanctum` on the host with the LUNs, which needs no password."""
-        command = [str(programs.directory() / "sanctum"), "--socket", str(self.data / "api.sock"), *words]
-        return self.san.run(command, stdin=stdin, check=check).stdout
+        return self.san.run(self.command(*words), stdin=stdin, check=check).stdout
 
     def there(self, *words: str, stdin: str = "") -> tuple[int, str]:
         """`sanctum` at the desk; its exit code and all that it says."""

@@ -1,5 +1,6 @@
 """The API with the tools that administrators point at it."""
 
+import base64
 import json
 import subprocess
 import sys
@@ -7,6 +8,7 @@ from pathlib import Path
 
 from console.site import AT, site
 from harness.runner import case
+from manual import pages
 
 DOCUMENT = Path(__file__).resolve().parents[2] / "docs/openapi.json"
 PROGRAMS = Path(sys.executable).parent
@@ -53,3 +55,15 @@ def test_a_generated_client_reads_every_answer(context):
     for path in ("status", "devices", "targets", "portals", "settings", "events"):
         assert found[f"/api/v1/{path}"] == 200
     context.note(f"{len(found)} operations")
+
+
+@case(seconds=120)
+def test_the_examples_of_the_api_reference_run(context):
+    script = pages.file("reference/api", "examples.sh")
+    with site(context) as there:
+        key = base64.b64encode(bytes.fromhex(there.fingerprint())).decode()
+        variables = {"KEY": key, "TOKEN": token(there), "URL": AT}
+        there.desk.run(["bash", "-c", script], environment=variables)
+        assert "before-update" in there.here("snapshot", "list") and "2 GiB" in there.here("device", "show", "data")
+        snapshot_again = script.split("api /health")[0] + script.splitlines()[-1]
+        assert there.desk.run(["bash", "-c", snapshot_again], environment=variables, check=False).returncode != 0

@@ -137,7 +137,9 @@ def test_one_server_grows_and_only_current_nodes_administer(site):
 
     follow(site, "Add and remove hosts")
     second, witness = site.host("node2"), site.host("host1")
+    node.check("echo x | sanctum outgoing set --proxy old.test:3128 --proxy-user anna --password-file -")
     node.check(f"sanctum site add {witness.check('sanctum site prepare --branch').split()[1]}")
+    assert "anna" in witness.check("sanctum outgoing show --socket /run/sanctum/branch/api.sock")
     services = {(host, role) for host in ("node1", "node2") for role in ("node", "san")}
     wait_until_online(node, services | {("host1", "witness"), ("host1", "branch")})
     assert node.check("pgrep -o -f '[q]emu-system.*mail'") == running

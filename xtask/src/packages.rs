@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 77] = [
+const PACKAGES: [&str; 79] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -41,6 +41,8 @@ const PACKAGES: [&str; 77] = [
     "resource-agents",
     "nginx-light",
     "squid",
+    "pebble",
+    "jq",
     "postgresql-15",
     "prometheus",
     "samba",

@@ -36,6 +36,7 @@ const CONTENTS = {
     ["administration", "Administration", "events, settings, certificates, policies and security"],
     ["health", "Health and capacity", "checks, free space, the dashboard and Prometheus"],
     ["alerts", "Alerts", "mail, syslog, chat services and webhooks"],
+    ["certificates", "Certificates", "uploads, signing requests and ACME"],
     ["proxies", "Proxies", "an outgoing proxy, private certificates and nginx"],
     ["users", "Users and sign-in", "roles, API tokens, directories and two-factor authentication"],
     ["ansible", "Ansible", "a playbook that builds a site, and modules for daily work"],

@@ -4,6 +4,7 @@ import { Alert, Button, Stack, StackItem, Tab, Tabs, TabTitleText, TextArea } fr
 import { useState } from "react";
 import { api, client, type Schemas } from "../api/client";
 import { answerOf } from "../parts/act";
+import { Certificate } from "../parts/certificate";
 import { Ask, FormDialog, type Question } from "../parts/dialog";
 import { Diff } from "../parts/diff";
 import { TextField } from "../parts/fields";
@@ -57,6 +58,9 @@ export default function Settings() {
         </Tab>
         <Tab eventKey="history" title={<TabTitleText>History</TabTitleText>}>
           <History />
+        </Tab>
+        <Tab eventKey="certificate" title={<TabTitleText>Certificate</TabTitleText>}>
+          {tab === "certificate" && <Certificate />}
         </Tab>
       </Tabs>
       {connecting && <Outgoing onClose={() => setConnecting(false)} />}

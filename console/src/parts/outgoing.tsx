@@ -1,11 +1,11 @@
 /** The dialog for the proxy and the trusted certificates of outgoing connections. */
 
-import { api, client, requestTo, type Schemas } from "../api/client";
+import { api, client, type Schemas } from "../api/client";
 import { answerOf } from "./act";
 import { FormDialog } from "./dialog";
 import { LinesField, TextField } from "./fields";
 import { useForm } from "./form";
-import { targetOf, useSite } from "./site";
+import { useSite } from "./site";
 import { Answered } from "./trouble";
 
 export function Outgoing({ onClose }: { onClose: () => void }) {
@@ -26,18 +26,11 @@ function Form({ settings, onClose }: { settings: Schemas["OutgoingView"]; onClos
   const save = async () => {
     const { proxy, user, password, direct, ca } = values;
     const options = { proxy_user: user, proxy_password: password || undefined, no_proxy: [direct] };
-    const body = { proxy, ca, ...(proxy.trim() && options) };
-    const changed = await answerOf(client.PATCH("/api/v1/outgoing", { body }));
-    // A service that is down must not keep the change from the others.
-    const others = await Promise.allSettled(
-      services.map((one) => answerOf(client.PATCH("/api/v1/outgoing", { body, Request: requestTo(targetOf(one)) }))),
-    );
-    const failure = others.find((result) => result.status === "rejected");
-    if (failure) throw failure.reason;
-    return changed;
+    const body = { proxy, ca, whole_site: true, ...(proxy.trim() && options) };
+    return answerOf(client.PATCH("/api/v1/outgoing", { body }));
   };
   return (
-    <FormDialog title="Outgoing connections" save="Save" wrong={!site.data} onSave={save} onClose={onClose}>
+    <FormDialog title="Outgoing connections" save="Save" onSave={save} onClose={onClose}>
       <p>
         For backups, alerts, LDAP servers, downloads and the branch cache
         {services.length > 0 && ", on all hosts of the site"}.

@@ -74,7 +74,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["schedules"],
             &["backup-jobs", "health", "host-agent"],
             &["monitoring", "console-assets", "host-ops"],
-            &["san-ops", "vm-ops"],
+            &["certificates", "san-ops", "vm-ops"],
             &["storage-agent", "storage-ops"],
             &["server"],
         ],

@@ -15,9 +15,9 @@ use api::view::ServiceRole;
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
-    access, alert, apply, bench, branch, chap, cluster, completions, console, device, discovery,
-    disk, doctor, event, host, initiator, isns, lun, manual, outgoing, portal, session, settings,
-    setup, status, storage, target, token, trace, user,
+    access, alert, apply, bench, branch, certificate, chap, cluster, completions, console, device,
+    discovery, disk, doctor, event, host, initiator, isns, lun, manual, outgoing, portal, session,
+    settings, setup, status, storage, target, token, trace, user,
 };
 use crate::commands::{backup, capacity, gateway, health, pool, schedule, site, snapshot, task};
 use crate::destination::{self, Subject};
@@ -188,6 +188,9 @@ enum Noun {
     /// Set the proxy and the trusted certificates of connections to other servers
     #[command(subcommand)]
     Outgoing(Box<outgoing::Command>),
+    /// Manage the TLS certificate of the web console and the API
+    #[command(subcommand)]
+    Certificate(Box<certificate::Command>),
     /// Show the event log
     #[command(subcommand)]
     Event(event::Command),
@@ -286,6 +289,7 @@ impl Noun {
             | Self::Directory(_)
             | Self::Alert(_)
             | Self::Outgoing(_)
+            | Self::Certificate(_)
             | Self::Health(_)
             | Self::Capacity
             | Self::Task(_) => Subject::Site,
@@ -374,6 +378,7 @@ impl Cli {
             Noun::Schedule(command) => Box::pin(command.run(&context)).await,
             Noun::Portal(command) => command.run(&context).await,
             Noun::Alert(command) => Box::pin(command.run(&context)).await,
+            Noun::Certificate(command) => Box::pin(command.run(&context)).await,
             Noun::Outgoing(command) => Box::pin(command.run(&context)).await,
             Noun::Chap(command) => command.run(&context).await,
             Noun::Initiator(command) => Box::pin(command.run(&context)).await,

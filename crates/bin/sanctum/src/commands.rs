@@ -8,6 +8,7 @@ mod backup_file;
 pub(crate) mod bench;
 pub(crate) mod branch;
 pub(crate) mod capacity;
+pub(crate) mod certificate;
 pub(crate) mod chap;
 pub(crate) mod cluster;
 pub(crate) mod completions;

@@ -2,6 +2,9 @@
 //!
 //! It is kept as `docs/openapi.json`; a test holds the two together.
 
+mod examples;
+mod titles;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::generate::{Contract, SchemaSettings};
@@ -32,6 +35,11 @@ pub fn document() -> Value {
         paths.entry(path).or_default().insert(method, described);
     }
     let mut paths = json!(paths);
+    for (operation, body) in examples::all() {
+        let described = &mut paths[format!("{}{}", crate::PREFIX, operation.path)]
+            [operation.method.name().to_lowercase()];
+        described["requestBody"]["content"]["application/json"]["example"] = body;
+    }
     let (schemas, renamed) = joined(
         answers.take_definitions(true),
         requests.take_definitions(true),
@@ -79,6 +87,7 @@ pub fn document() -> Value {
     document["components"]["schemas"]["TextMap"] =
         json!({ "type": "object", "additionalProperties": { "type": "string" } });
     for_readers(&mut document);
+    titles::add(&mut document["components"]["schemas"]);
     document
 }
 
@@ -395,6 +404,28 @@ mod tests {
             kept == document(),
             "docs/openapi.json is out of date; run `cargo xtask fix`"
         );
+    }
+
+    #[test]
+    fn titles_are_unique_and_belong_to_schemas() {
+        let document = document();
+        let schemas = document["components"]["schemas"].as_object().unwrap();
+        for (name, _) in titles::TITLES {
+            assert!(schemas.contains_key(*name), "{name}");
+        }
+        let variants = schemas
+            .values()
+            .filter_map(|it| it["oneOf"].as_array())
+            .flatten();
+        let mut seen = BTreeSet::new();
+        for title in schemas
+            .values()
+            .chain(variants)
+            .filter_map(|it| it["title"].as_str())
+        {
+            assert!(seen.insert(title), "{title}");
+        }
+        assert!(seen.contains("NewBackingImage") && seen.contains("VirtualNicInput"));
     }
 
     #[test]

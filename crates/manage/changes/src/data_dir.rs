@@ -9,6 +9,7 @@
 //!   history/           0700, crate monitoring: usage history of the host and its VMs
 //!   images/            image files made without a path of their own
 //!   people/            0700: people.json, 0600, users and tokens of the API over the network
+//!   certificate.json   0600, crate certificates: the site's TLS certificate and its key
 //!   branch/            0700, crate branch: caches, the key and the certificate of a branch cache
 //!   attachments/       0700, crate attach: one directory for each attachment
 //!   devices/           crate disk: identity and reservations of devices without a place beside them

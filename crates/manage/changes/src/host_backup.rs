@@ -16,7 +16,8 @@ use settings::backup::BackupError;
 pub use restore::{finish_restore, restore};
 
 /// Files that are saved if they exist.
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
+    "certificate.json",
     "health-mutes.json",
     "settings/policy.toml",
     "secrets/secrets.toml",

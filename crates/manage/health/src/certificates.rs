@@ -79,7 +79,8 @@ fn expiry(bytes: &[u8]) -> Option<Timestamp> {
     Some(Timestamp::from_second(end).unwrap_or(Timestamp::MAX))
 }
 
-fn check(subject: &str, end: Timestamp, now: Timestamp) -> Option<HealthCheck> {
+/// The check for a certificate that ends soon or has ended.
+pub fn check(subject: &str, end: Timestamp, now: Timestamp) -> Option<HealthCheck> {
     let severity = match (end.as_second() - now.as_second()) / 86_400 {
         ..limits::CERTIFICATE_CRITICAL_DAYS => HealthStatus::Critical,
         limits::CERTIFICATE_WARNING_DAYS.. => return None,

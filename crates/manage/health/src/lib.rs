@@ -21,6 +21,7 @@ mod snapshot_usage;
 mod tracker;
 mod trend;
 
+pub use certificates::check as certificate_expiry;
 pub use checks::protection::{DeviceSnapshots, Protection};
 pub use evaluator::{Sources, follow};
 pub use monitor::{Monitor, Snapshot};

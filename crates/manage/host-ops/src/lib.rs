@@ -11,6 +11,7 @@ pub mod host_setup;
 mod limits;
 pub mod nfs;
 pub mod pacer;
+pub mod records;
 pub mod site;
 mod state;
 pub mod validator;

@@ -43,6 +43,8 @@ pub struct Inner {
     pub history: Arc<History>,
     /// TLS certificate of the console and the API.
     pub(crate) certificate: Arc<Certificate>,
+    /// Takes its place for the names that it covers.
+    pub(crate) site_certificate: certificates::Certificates,
     /// Progress and report of creating a cluster.
     pub(crate) creation: Tracker,
     /// Stored answers to requests with an idempotency key.
@@ -57,7 +59,10 @@ impl App {
     pub fn new(admin: Admin, cluster: ClusterHost, history: Arc<History>) -> Self {
         let validator = Arc::new(Validator::new(admin.clone(), cluster.clone()));
         let host = HostOps::new(admin, cluster);
-        let san = SanOps::new(host.clone());
+        let (san, site_certificate) = (
+            SanOps::new(host.clone()),
+            certificates::Certificates::new(host.clone()),
+        );
         let vms = VmOps::new(san.tasks().clone(), san.events().clone(), move || {
             host.node().map(vm_ops::Node::new)
         });
@@ -69,6 +74,7 @@ impl App {
             history,
             bound: Bound::default(),
             certificate: Arc::default(),
+            site_certificate,
             creation: Tracker::default(),
             repeats: Once::default(),
             usage: Arc::default(),

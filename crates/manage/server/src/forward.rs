@@ -3,7 +3,7 @@
 //! The node authenticates the user, and passes on the name and the role. The destination checks that the sender is a
 //! current node, then authorizes and audits the request as if the user had signed in there. A request is never repeated.
 
-use api::operations::Found;
+use api::operations::{Found, Operation};
 use api::people::{GUARD_PROTOCOL, UserRole};
 use api::site::{FORWARD, forwarded_headers};
 use api::{Result, problem};
@@ -141,6 +141,46 @@ async fn pass(
         }));
     }
     Ok(incoming(response))
+}
+
+/// Sends a change with a JSON body to another service in the name of `caller`.
+pub(crate) async fn call(
+    app: &App,
+    service: &Service,
+    caller: &Caller,
+    operation: Operation,
+    body: String,
+) -> Result<(), String> {
+    let node = node_of(app.cluster()).map_err(|error| error.to_string())?;
+    let user = User {
+        name: format!("{} via {}", caller.name, node.name()),
+        role: caller.role.unwrap_or(UserRole::Viewer),
+    };
+    let request = Request::builder()
+        .method(operation.method.name())
+        .header(header::CONTENT_TYPE, "application/json");
+    let request = request
+        .body(Body::from(body))
+        .map_err(|error| error.to_string())?;
+    let request = outgoing(request, operation.path.trim_start_matches('/'), &user)
+        .map_err(|problem| problem.what)?;
+    let stream = connect(app, node.cluster(), service).await?;
+    let exchange = async {
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        let mut task = boxed::JoinSet::new();
+        task.spawn(async { drop(connection.await) });
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = axum::body::to_bytes(Body::new(body), api::limits::BODY_BYTES_MAX).await;
+        Ok::<_, hyper::Error>((head.status, body.unwrap_or_default()))
+    };
+    let answered = timeout(limits::FORWARD_TIME_MAX, exchange)
+        .await
+        .map_err(|_| "timed out")?;
+    match answered.map_err(|error| error.to_string())? {
+        (status, _) if status.is_success() => Ok(()),
+        (status, body) => Err(serde_json::from_slice(&body)
+            .map_or_else(|_| status.to_string(), |it: api::Problem| it.what)),
+    }
 }
 
 fn incoming(response: Response<hyper::body::Incoming>) -> Response {

@@ -3,6 +3,7 @@
 mod access;
 mod alerts;
 mod branch;
+mod certificate;
 mod chap;
 pub(crate) mod cluster;
 mod discovery;
@@ -65,6 +66,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(access::routes())
         .merge(alerts::routes())
         .merge(outgoing::routes())
+        .merge(certificate::routes())
         .merge(chap::routes())
         .merge(discovery::routes())
         .merge(disks::routes())

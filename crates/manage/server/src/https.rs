@@ -39,7 +39,7 @@ use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
-use crate::listen_addresses::{bind, is_unassigned, notice_loss};
+use crate::listen_addresses::{Open, bind, is_unassigned, notice_loss, wanted};
 use crate::router::{Routers, answer_forwarded_request, answer_network_request};
 use crate::{App, certificate, forward, limits, peer_api, plain_http, unread_body};
 
@@ -56,15 +56,6 @@ const MANY_AT_ONCE: &[u8] = b"h2";
 
 #[expect(clippy::cast_possible_truncation, reason = "a few KiB")]
 const HEAD_BYTES: u32 = limits::HEAD_BYTES_MAX as u32;
-
-/// Who is let in at an address.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-struct Open {
-    machines: bool,
-    people: bool,
-    /// A cluster address, which only one node has at a time.
-    floating: bool,
-}
 
 /// All listeners; they end with this.
 #[derive(Debug)]
@@ -103,10 +94,11 @@ impl Listeners {
             app.cluster().clone(),
         ));
         let accounts = accounts::follow(host_ops::HostOps::clone(&app));
+        let site = app.site_certificate.clone().follow();
         // One task, because two tasks that wake together also wake a second worker thread.
         tasks.spawn_on(
             async move {
-                tokio::join!(renewal, accounts);
+                tokio::join!(site, renewal, accounts);
             },
             &api,
         );
@@ -136,14 +128,18 @@ impl Sockets {
     /// Follows the settings, and retries the addresses that failed.
     async fn follow(mut self, front: Front) {
         let mut pacer = Pacer::new(&front.app, front.app.cluster(), limits::LISTENERS_TEND);
+        let mut certificate = front.app.site_certificate.watch();
         loop {
             self.update(&front);
-            pacer.wait(!self.errors.is_empty()).await;
+            tokio::select! {
+                () = pacer.wait(!self.errors.is_empty()) => {}
+                Ok(()) = certificate.changed() => {}
+            }
         }
     }
 
     fn update(&mut self, front: &Front) {
-        let wanted = addresses(&front.app);
+        let wanted = wanted(&front.app, &front.app.site_certificate.challenge_ports());
         front.open.write().clone_from(&wanted);
         front
             .app
@@ -208,37 +204,6 @@ fn unreached(address: SocketAddr, error: &str) -> Draft {
     );
     let draft = Draft::warning(UNUSABLE, &address.to_string(), &message).cause(error);
     draft.next_step(UNUSABLE_REMEDY)
-}
-
-fn addresses(app: &App) -> BTreeMap<SocketAddr, Open> {
-    let clustered = app.cluster();
-    let listen = clustered.options().listen;
-    let port = listen.first().map_or(node::limits::PORT, SocketAddr::port);
-    let mut open: BTreeMap<SocketAddr, Open> = BTreeMap::new();
-    for address in listen {
-        open.entry(address).or_default().machines = true;
-    }
-    if let Ok(current) = app.current() {
-        for address in &current.document.service.console {
-            open.entry(*address).or_default().people = true;
-        }
-    }
-    if let Some(node) = clustered.node() {
-        let own = node
-            .member()
-            .voter()
-            .look(|state| state.settings.addresses.clone());
-        let here = Open {
-            machines: true,
-            people: accounts::console_access::is_open(app),
-            floating: true,
-        };
-        open.extend(
-            own.iter()
-                .map(|net| (SocketAddr::new(net.addr(), port), here)),
-        );
-    }
-    open
 }
 
 async fn accept(front: Front, listener: TcpListener) {
@@ -338,7 +303,12 @@ async fn greet(stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
     if first != [HANDSHAKE] {
         let _ = timeout(
             limits::HEAD_TIME_MAX,
-            plain_http::answer(stream, local, front.serves_console(local)),
+            plain_http::answer(
+                stream,
+                local,
+                front.serves_console(local),
+                &front.app.site_certificate,
+            ),
         )
         .await;
         return;
@@ -358,7 +328,16 @@ async fn greet(stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
         }
         return;
     }
-    let config = front.app.certificate.config();
+    // Clients send no name when they connect to an address.
+    let name = hello
+        .client_hello()
+        .server_name()
+        .map_or_else(|| local.ip().to_string(), str::to_owned);
+    let config = front
+        .app
+        .site_certificate
+        .config_for(&name)
+        .or_else(|| front.app.certificate.config());
     let Some(config) = config.filter(|_| !is_machine && front.serves_console(local)) else {
         return;
     };

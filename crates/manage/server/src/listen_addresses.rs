@@ -1,10 +1,11 @@
-//! Binds the addresses of the HTTPS listeners, and checks that they can be used.
+//! Chooses and binds the addresses of the HTTPS listeners, and checks that they can be used.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 
 use api::{Result, problem};
+use host_ops::{HostOps, accounts};
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
@@ -13,6 +14,57 @@ use crate::limits;
 
 /// The addresses that have a listener. Locked while binding, so that [`check`] cannot collide with a new listener.
 pub(crate) type Bound = Mutex<BTreeSet<SocketAddr>>;
+
+/// Who is let in at an address.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Open {
+    pub(crate) machines: bool,
+    pub(crate) people: bool,
+    /// A cluster address, which only one node has at a time.
+    pub(crate) floating: bool,
+}
+
+/// The addresses to listen on. Those of the web console also get `challenge_ports`.
+pub(crate) fn wanted(app: &HostOps, challenge_ports: &[u16]) -> BTreeMap<SocketAddr, Open> {
+    let clustered = app.cluster();
+    let listen = clustered.options().listen;
+    let port = listen.first().map_or(node::limits::PORT, SocketAddr::port);
+    let mut open: BTreeMap<SocketAddr, Open> = BTreeMap::new();
+    for address in listen {
+        open.entry(address).or_default().machines = true;
+    }
+    if let Ok(current) = app.current() {
+        for address in &current.document.service.console {
+            open.entry(*address).or_default().people = true;
+        }
+    }
+    if let Some(node) = clustered.node() {
+        let own = node
+            .member()
+            .voter()
+            .look(|state| state.settings.addresses.clone());
+        let here = Open {
+            machines: true,
+            people: accounts::console_access::is_open(app),
+            floating: true,
+        };
+        open.extend(
+            own.iter()
+                .map(|net| (SocketAddr::new(net.addr(), port), here)),
+        );
+    }
+    for (address, console) in open.clone().into_iter().filter(|(_, open)| open.people) {
+        for port in challenge_ports {
+            let challenges = Open {
+                floating: console.floating,
+                ..Open::default()
+            };
+            open.entry(SocketAddr::new(address.ip(), *port))
+                .or_insert(challenges);
+        }
+    }
+    open
+}
 
 /// Listens on an address, even if the host does not have it yet.
 pub(crate) fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {

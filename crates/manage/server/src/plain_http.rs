@@ -1,4 +1,4 @@
-//! Answers a client that speaks plain HTTP to an HTTPS port.
+//! Answers plain HTTP: the challenges of an ACME server, and clients that forgot HTTPS.
 
 use std::net::SocketAddr;
 
@@ -12,6 +12,7 @@ pub(crate) async fn answer(
     mut stream: TcpStream,
     local: SocketAddr,
     serves_console: bool,
+    certificate: &certificates::Certificates,
 ) -> std::io::Result<()> {
     let mut lines = BufReader::new(&mut stream)
         .take(limits::HEAD_BYTES_MAX as u64)
@@ -26,11 +27,21 @@ pub(crate) async fn answer(
             break;
         }
     }
-    let status = match target(&head, local).filter(|_| serves_console) {
-        Some(url) => format!("302 Found\r\nLocation: {url}"),
-        None => "400 Bad Request".to_owned(),
-    };
-    let text = "This port requires HTTPS: put https:// before the address.\n";
+    let path = head.first().and_then(|line| line.split(' ').nth(1));
+    let hint = "This port requires HTTPS: put https:// before the address.\n";
+    let (status, text) =
+        if let Some(answer) = path.and_then(|it| certificate.challenge_answer(local.port(), it)) {
+            ("200 OK".to_owned(), answer)
+        } else if let Some(url) = target(&head, local).filter(|_| serves_console) {
+            (format!("302 Found\r\nLocation: {url}"), hint.to_owned())
+        } else if !serves_console && certificate.challenge_ports().contains(&local.port()) {
+            (
+                "404 Not Found".to_owned(),
+                "This port answers only ACME challenges.\n".to_owned(),
+            )
+        } else {
+            ("400 Bad Request".to_owned(), hint.to_owned())
+        };
     let response =
         format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n{text}");
     stream.write_all(response.as_bytes()).await

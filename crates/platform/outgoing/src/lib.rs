@@ -37,3 +37,15 @@ pub fn install(settings: Settings) {
 pub fn current() -> Arc<Settings> {
     Arc::clone(&CURRENT.read())
 }
+
+/// An HTTP client for the server at `url`, which follows no redirect. `tls` comes from [`client`].
+pub fn http(url: &url::Url, tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
+    let builder = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .user_agent(concat!("sanctum/", env!("CARGO_PKG_VERSION")))
+        .redirect(reqwest::redirect::Policy::none())
+        .no_proxy();
+    proxy_for(url)
+        .into_iter()
+        .fold(builder, reqwest::ClientBuilder::proxy)
+}

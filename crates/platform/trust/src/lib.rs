@@ -78,7 +78,8 @@ pub use host::Trust;
 pub use identity::Membership;
 pub use keyring::{Keyring, verify};
 pub use people::{
-    ForPeople, Seen, client_by, client_of, client_of_any, client_that_looks, server_with,
+    ForPeople, Seen, client_by, client_of, client_of_any, client_that_looks, server_from,
+    server_with,
 };
 pub use tls::{Caller, Expected, is_of_hosts};
 pub use token::{Purpose, Token, TokenError};

@@ -96,7 +96,7 @@ fn known(file: &Path) -> Result<Option<Shown>, TrustError> {
 }
 
 /// How connections of people are taken with a certificate.
-pub(crate) fn server(shown: CertifiedKey) -> Result<Arc<ServerConfig>, TrustError> {
+pub(crate) fn server(shown: CertifiedKey) -> Result<Arc<ServerConfig>, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         // Windows PowerShell and Debian 12's nginx need TLS 1.2. All its ciphers here are AEAD with forward secrecy.
@@ -126,16 +126,30 @@ pub fn server_with(certificate: &Path, key: &Path) -> Result<ForPeople, TrustErr
         .take(limits::CHAIN_MAX)
         .collect::<Result<_, _>>()
         .map_err(|error| unusable(certificate, &error))?;
-    let known_by = chain.first().and_then(bearer);
-    let known_by =
-        known_by.ok_or_else(|| unusable(certificate, &"the file contains no PEM certificate"))?;
+    if chain.first().and_then(bearer).is_none() {
+        return Err(unusable(
+            certificate,
+            &"the file contains no PEM certificate",
+        ));
+    }
     let own =
         PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(|error| unusable(key, &error))?;
+    server_from(chain, own).map_err(|error| unusable(key, &error))
+}
+
+/// The TLS configuration for a certificate, followed by its issuers.
+///
+/// # Errors
+/// The certificate cannot be parsed, or the key is not its key.
+pub fn server_from(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<ForPeople, Error> {
+    let fingerprint = chain.first().and_then(bearer);
     let provider = rustls::crypto::aws_lc_rs::default_provider();
-    let shown = CertifiedKey::from_der(chain, own, &provider);
     Ok(ForPeople {
-        config: server(shown.map_err(|error| unusable(key, &error))?)?,
-        fingerprint: known_by,
+        config: server(CertifiedKey::from_der(chain, key, &provider)?)?,
+        fingerprint: fingerprint.ok_or(Error::NoCertificatesPresented)?,
     })
 }
 

@@ -150,7 +150,10 @@ impl Set {
         }
         let old = old.unwrap_or_default();
         let ca_certificates = match &self.ca_file {
-            Some(file) => Some(input::text(file, api::limits::BODY_BYTES_MAX as u64 / 2)?),
+            Some(file) => Some(input::certificates(
+                file,
+                api::limits::BODY_BYTES_MAX as u64 / 2,
+            )?),
             None => old.ca_certificates.filter(|_| !self.system_ca),
         };
         let file = self.password_file.as_deref();

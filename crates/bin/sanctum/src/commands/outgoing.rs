@@ -54,7 +54,7 @@ impl Options {
         };
         let ca = self
             .ca_file
-            .map(|file| input::text(&file, limits::CERTIFICATE_BYTES_MAX))
+            .map(|file| input::certificates(&file, limits::CERTIFICATE_BYTES_MAX))
             .transpose()?;
         // The service would take an empty text for `--system-ca`.
         if ca.as_ref().is_some_and(|text| text.trim().is_empty()) {
@@ -69,6 +69,8 @@ impl Options {
             proxy_password,
             no_proxy: self.no_proxy,
             ca: ca.or_else(|| self.system_ca.then(String::new)),
+            whole_site: true,
+            if_unset: false,
         })
     }
 }
@@ -91,30 +93,7 @@ impl Command {
             ];
             return output.one(&view, fields);
         };
-        let (change, site) = (options.into_change()?, client.site().await?);
-        let view = client.change_outgoing(&change).await?;
-        let services = site.services.iter().filter(|service| !service.local);
-        let mut failures = Vec::new();
-        for service in services.clone() {
-            if let Err(error) = client
-                .clone()
-                .forwarded(service)
-                .change_outgoing(&change)
-                .await
-            {
-                failures.push(format!("{}/{}: {error}", service.host, service.role.name()));
-            }
-        }
-        if !failures.is_empty() {
-            let what = format!(
-                "the settings were changed, except on {}",
-                failures.join("; ")
-            );
-            return Err(api::Problem::new(api::Code::Refused, what)
-                .next("repeat the command when these services run")
-                .into());
-        }
-        let changed = count(services.count() + 1, "service");
-        output.done(&view, &format!("outgoing connections of {changed} updated"))
+        let view = client.change_outgoing(&options.into_change()?).await?;
+        output.done(&view, "outgoing connections updated")
     }
 }

@@ -14,6 +14,7 @@
 
 pub mod alerts;
 pub mod backups;
+pub mod certificate;
 pub mod cluster_pools;
 pub mod files;
 pub mod gateways;
@@ -87,6 +88,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     history::ALL,
     maintenance::ALL,
     outgoing::ALL,
+    certificate::ALL,
     recovery::ALL,
     schedules::ALL,
     sign_in::ALL,

@@ -66,6 +66,7 @@ pub fn finish_restore(dir: &DataDir) -> Result<Option<PathBuf>, Problem> {
     let kept = places.find(|place| !place.exists()).unwrap_or_default();
     let mut names = list(&source, "devices")?;
     names.extend(list(&source, "branch")?);
+    names.extend(["certificate.json", "health-mutes.json"].map(str::to_owned));
     names.extend(REPLACED.map(str::to_owned));
     for name in names.iter().filter(|name| source.join(name).exists()) {
         if root.join(name).exists() {

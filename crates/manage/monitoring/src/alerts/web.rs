@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use api::Secret;
-use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, StatusCode, Url, header};
 use serde::Deserialize;
 use settings::OAuth;
@@ -90,15 +89,9 @@ async fn send(
     let url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
     // Plain HTTP need not read the system's certificates.
     let own = (url.scheme() == "http").then_some("");
-    let builder = Client::builder()
-        .tls_backend_preconfigured(tasks::blocking(move || outgoing::client(own)).await??)
+    let tls = tasks::blocking(move || outgoing::client(own)).await??;
+    let http = outgoing::http(&url, tls)
         .timeout(limits::ALERT_ANSWER_MAX)
-        .user_agent(concat!("sanctum/", env!("CARGO_PKG_VERSION")))
-        .redirect(Policy::none())
-        .no_proxy();
-    let http = outgoing::proxy_for(&url)
-        .into_iter()
-        .fold(builder, reqwest::ClientBuilder::proxy)
         .build()?;
     let response = request(http, url.clone())
         .send()

@@ -4,16 +4,11 @@ use api::alerts::{AlertChange, AlertScope, AlertView, NewAlert};
 use api::operations::table::alerts as op;
 use api::{Code, Problem, Result, problem};
 use changes::By;
+use host_ops::records;
 use monitoring::alerts::{self, Rule, RuleSet};
-use node::records::RecordError;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::{fresh, named};
-use crate::{App, Routes, cluster_problem};
-
-/// Attempts to change a shared record while other requests change it too.
-const ATTEMPTS: usize = 8;
+use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -108,7 +103,7 @@ async fn rules(app: &App) -> Result<Vec<Rule>> {
     if let Some(node) = app.cluster().node() {
         // Without quorum, this node's replica is the best answer.
         alerts::catch_up(&node).await;
-        let (_, set): (_, RuleSet) = node.record(RuleSet::RECORD).map_err(record_problem)?;
+        let (_, set): (_, RuleSet) = node.record(RuleSet::RECORD).map_err(records::problem)?;
         rules = set.rules(AlertScope::Cluster);
     }
     rules.extend(RuleSet::of_host(app, &app.current()?.document).rules(AlertScope::Host));
@@ -158,35 +153,8 @@ async fn edit(
         return changed.await.map(drop);
     }
     app.expected(&by)?;
-    edit_record(app, RuleSet::RECORD, edit).await?;
+    records::edit(app, RuleSet::RECORD, edit).await?;
     let done = format!("{verb}d cluster-wide alert {name}");
     app.record(&by, "alert-changed", name, done);
     Ok(())
-}
-
-/// Changes a shared record of the cluster.
-pub(super) async fn edit_record<T: Default + DeserializeOwned + Serialize + Sync>(
-    app: &App,
-    name: &str,
-    edit: impl Fn(&mut T) -> Result<()>,
-) -> Result<()> {
-    let node = app.node()?;
-    for attempt in 1..=ATTEMPTS {
-        let (revision, mut content) = node.record(name).map_err(record_problem)?;
-        edit(&mut content)?;
-        match Box::pin(node.set_record(name, revision, &content)).await {
-            Ok(()) => break,
-            Err(RecordError::Conflict(_)) if attempt < ATTEMPTS => {}
-            Err(error) => return Err(record_problem(error)),
-        }
-    }
-    Ok(())
-}
-
-fn record_problem(error: RecordError) -> Problem {
-    match error {
-        RecordError::Ask(error) => cluster_problem(error),
-        RecordError::Conflict(_) => Problem::new(Code::Busy, error.to_string()).next("try again"),
-        RecordError::Unreadable(_) => tasks::internal(&error),
-    }
 }

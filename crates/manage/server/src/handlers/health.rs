@@ -9,7 +9,6 @@ use api::{Code, Problem, Result, problem};
 use changes::{AuditEntry, By};
 use health::Mutes;
 
-use super::alerts::edit_record;
 use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
@@ -90,7 +89,7 @@ type Edit = Box<dyn Fn(&mut Mutes) -> Result<()> + Send>;
 /// Changes the mutes of the cluster or of this host, and waits until this host's health shows the change.
 async fn edit(app: &App, scope: CheckScope, edit: Edit) -> Result<()> {
     if scope == CheckScope::Cluster {
-        edit_record(app, Mutes::RECORD, edit).await?;
+        host_ops::records::edit(app, Mutes::RECORD, edit).await?;
     } else {
         let app = app.clone();
         tasks::blocking(move || app.health().edit_mutes(&app, &edit)).await??;

@@ -16,6 +16,7 @@ use node::site::SitePool;
 
 use super::cluster::workflows::array::{self, ForeignLun};
 use super::cluster::workflows::{change, run};
+use super::outgoing;
 use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
@@ -82,8 +83,10 @@ async fn create(app: App, by: By, new: NewSite) -> Result<ProcessReport> {
         [ObjectType::Cluster.named(name)],
         format!("create site {name}"),
     );
-    run(&app, &by, task, |mut progress| async move {
+    let by = &by;
+    run(&app, by, task, |mut progress| async move {
         site_changes::create(host, cluster, pool, &mut progress).await?;
+        outgoing::pass_on(ops, by, &[], &mut progress).await;
         host_ops::site::await_probes(ops).await;
         Ok((progress, name.clone(), format!("created site {name}")))
     })
@@ -96,14 +99,16 @@ async fn add(app: App, by: By, new: NewSiteHosts) -> Result<ProcessReport> {
         app.cluster(),
         Vec::from_iter(new.tokens.iter().map(Secret::expose)),
     );
+    let (by, before) = (&by, &outgoing::other_services(&app));
     run(
         &app,
-        &by,
-        change(&app, &by, "add hosts to the site"),
+        by,
+        change(&app, by, "add hosts to the site"),
         |mut progress| async move {
             let names = site_changes::add(host, &tokens, &mut progress)
                 .await?
                 .join(", ");
+            outgoing::pass_on(ops, by, before, &mut progress).await;
             host_ops::site::await_probes(ops).await;
             Ok((
                 progress,

@@ -193,7 +193,7 @@ impl Settings {
         let ca = self
             .ca_file
             .as_ref()
-            .map(|file| input::text(file, limits::CERTIFICATE_BYTES_MAX));
+            .map(|file| input::certificates(file, limits::CERTIFICATE_BYTES_MAX));
         let settings = Repository {
             name: name.clone(),
             location: location.clone(),

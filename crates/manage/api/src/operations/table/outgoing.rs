@@ -40,4 +40,8 @@ pub struct OutgoingChange {
     pub no_proxy: Option<Vec<String>>,
     /// PEM certificates of authorities or servers to trust in addition to the system's.
     pub ca: Option<String>,
+    /// On a node, also change the other services of its site. An error names those that were not changed.
+    pub whole_site: bool,
+    /// Change nothing on a service that already has a proxy or trusted certificates.
+    pub if_unset: bool,
 }
