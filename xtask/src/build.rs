@@ -28,12 +28,21 @@ pub(crate) fn release(root: &Path, more: &[&str]) -> Result<PathBuf> {
     build(root, &arguments, "release")
 }
 
-/// Arguments that make Cargo optimize, for size, the crates that the release profile leaves unoptimized. A second
-/// profile would repeat that list, and share no compiled crate with `up`.
-pub(crate) fn optimize_management(root: &Path) -> Result<Vec<String>> {
-    let option =
-        |name: &String| format!("--config=profile.release.package.\"{name}\".opt-level=\"z\"");
-    Ok(unoptimized(root)?.iter().map(option).collect())
+/// Cargo's arguments for the packaged build: link-time optimization, and optimization for size of the crates that the
+/// release profile leaves unoptimized. A second profile would repeat that list.
+pub(crate) fn optimize_for_packages(root: &Path) -> Result<Vec<String>> {
+    let option = |name: &String| {
+        // Link-time optimization runs at the level of the program's own crate, also for the data paths.
+        let level = if PROGRAMS.contains(&name.as_str()) {
+            "3"
+        } else {
+            "\"z\""
+        };
+        format!("--config=profile.release.package.\"{name}\".opt-level={level}")
+    };
+    let mut arguments: Vec<_> = unoptimized(root)?.iter().map(option).collect();
+    arguments.push("--config=profile.release.lto=\"fat\"".to_owned());
+    Ok(arguments)
 }
 
 fn unoptimized(root: &Path) -> Result<Vec<String>> {

@@ -124,7 +124,7 @@ impl Package {
 pub(crate) fn build(root: &Path, more: &[&str]) -> Result<PathBuf> {
     // Debian has its own OpenSSL on every host.
     let mut arguments = vec!["--features", "sanctumd/openssl"];
-    let optimize = build::optimize_management(root)?;
+    let optimize = build::optimize_for_packages(root)?;
     arguments.extend(optimize.iter().map(String::as_str));
     arguments.extend(more);
     build::release(root, &arguments)

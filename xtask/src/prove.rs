@@ -532,7 +532,7 @@ fn simulate(root: &Path, seeds: u64, words: &[&str]) -> Result<(bool, String)> {
     let mut command = cargo();
     command.args(["run", "--release", "--locked", "-p", "simulator"]);
     command
-        .args(crate::build::optimize_management(root)?)
+        .args(crate::build::optimize_for_packages(root)?)
         .arg("--");
     // Others than those of the ladder.
     let first = 1_000_000;
