@@ -63,7 +63,7 @@ async function follow(signal: AbortSignal, setConnected: (is: boolean) => void, 
       // Whatever happened while nobody listened.
       changed();
       const events = answer.body.pipeThrough(new TextDecoderStream()).pipeThrough(new EventSourceParserStream());
-      for (const reader = events.getReader(); ; ) {
+      for (const reader = events.getReader(); ;) {
         const { done } = await reader.read();
         if (done) break;
         changed();

@@ -201,7 +201,7 @@ function Running({ id }: { id: number }) {
   useEffect(() => {
     let gone = false;
     const follow = async () => {
-      for (let after = 0; !gone; ) {
+      for (let after = 0; !gone;) {
         const params = { path: { id }, query: { after } };
         const view: Schemas["ValidationView"] = await answerOf(client.GET("/api/v1/validation/{id}", { params }));
         after += view.progress.length;
