@@ -42,7 +42,7 @@ pub(crate) fn drive(data: &[u8]) -> usize {
         return 0;
     };
     let mut player = Player::new(*choices);
-    for step in steps.chunks_exact(3).take(STEPS_MAX) {
+    for step in steps.as_chunks::<3>().0.iter().take(STEPS_MAX) {
         player.step(step[0], step[1], step[2]);
         player.listen();
         if player.service.is_over() {

@@ -28,7 +28,7 @@ pub fn session(data: &[u8]) {
 /// Plays the input; how many commands were answered well.
 pub(crate) fn drive(data: &[u8]) -> usize {
     let mut player = Player::new();
-    for step in data.chunks_exact(3).take(STEPS_MAX) {
+    for step in data.as_chunks::<3>().0.iter().take(STEPS_MAX) {
         player.step(step[0], step[1], step[2]);
         player.check();
     }

@@ -27,7 +27,7 @@ def test_up_ends_with_a_link_that_creates_the_first_administrator(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("node", "cause"), [(None, "cannot run node"), ("v18.19.0", "v18.19.0 is installed"), ("v22.1.0", "cannot run npm")]
+    ("node", "cause"), [(None, "cannot run node"), ("v18.19.0", "v18.19.0 is installed"), ("v26.1.0", "cannot run npm")]
 )
 def test_a_missing_prerequisite_is_named_before_cargo_runs(tmp_path, node, cause):
     if node:

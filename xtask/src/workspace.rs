@@ -15,7 +15,7 @@ const GENERATED: [(&str, &str); 2] = [
 ];
 
 /// The oldest Rust that builds the workspace, as its manifest says too.
-const RUST: (u32, u32) = (1, 95);
+const RUST: (u32, u32) = (1, 100);
 
 /// The directory of the workspace's manifest.
 pub(crate) fn root() -> PathBuf {

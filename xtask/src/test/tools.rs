@@ -11,7 +11,7 @@ use super::commands::cargo_with;
 use crate::workspace::target_dir;
 use crate::{console, packages, process};
 
-const NEXTEST_VERSION: &str = "0.9.143";
+const NEXTEST_VERSION: &str = "0.9.155";
 const DENY_VERSION: &str = "0.19.0";
 /// Programs that Debian 12 lacks, by their directory in `target`. Its rclone has no S3 server.
 const CONDA: [(&str, &[&str]); 3] = [

@@ -5,11 +5,11 @@ use std::process::Command;
 use std::time::SystemTime;
 use std::{env, fs, io};
 
-/// The oldest Node.js that the build tools support.
-const NODE: (u32, u32) = (20, 19);
+/// The oldest supported major version of Node.js.
+const NODE: u32 = 26;
 
 /// What to do about a [`node_problem`].
-pub const NODE_ADVICE: &str = "Install Node.js from nodejs.org; Debian 12's own is too old.";
+pub const NODE_ADVICE: &str = "Install Node.js from nodejs.org; Debian's own is too old.";
 
 /// The console's source files and directories, relative to the workspace root.
 pub(crate) const SOURCES: [&str; 8] = [
@@ -37,10 +37,7 @@ pub(crate) fn watch(path: &Path) {
 
 /// Why the installed Node.js cannot build the console, or `None` if it can.
 pub fn node_problem() -> Option<String> {
-    let needed = format!(
-        "the web console needs Node.js {}.{} or newer",
-        NODE.0, NODE.1
-    );
+    let needed = format!("the web console needs Node.js {NODE} or newer");
     let output = match Command::new("node").arg("--version").output() {
         Ok(output) => output,
         Err(error) => return Some(format!("cannot run node: {error}; {needed}")),
@@ -54,10 +51,10 @@ pub fn node_problem() -> Option<String> {
     Some(format!("cannot run npm: {error}; {needed}, with npm"))
 }
 
-/// The major and minor version in `v20.19.1`.
-fn version(text: &str) -> Option<(u32, u32)> {
-    let mut numbers = text.trim().strip_prefix('v')?.split('.');
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+/// The major version in `v26.15.1`.
+fn version(text: &str) -> Option<u32> {
+    let (major, _) = text.trim().strip_prefix('v')?.split_once('.')?;
+    major.parse().ok()
 }
 
 /// Whether `console/dist` exists and no source is newer.
@@ -90,8 +87,8 @@ mod tests {
 
     #[test]
     fn reads_versions_of_node() {
-        assert_eq!(version("v20.19.1\n"), Some((20, 19)));
-        assert!(version("v18.20.4").is_some_and(|found| found < NODE));
+        assert_eq!(version("v26.15.1\n"), Some(26));
+        assert!(version("v24.11.0").is_some_and(|found| found < NODE));
         assert_eq!(version("command not found"), None);
     }
 }

@@ -135,7 +135,7 @@ impl Progress {
     /// Declares that the next step is the last, and that it adds or removes `part`.
     pub(crate) fn ends_with(&mut self, part: Part, is_added: bool) {
         let (change, identity) = (Change(part, is_added), None);
-        self.last = Some(LastChange { change, identity }).filter(|_| !self.report.has_failure());
+        self.last = (!self.report.has_failure()).then_some(LastChange { change, identity });
     }
 
     /// Like [`Self::ends_with`], for a new part whose name another workflow could take first.

@@ -244,7 +244,7 @@ impl Store {
             self.policy().as_deref(),
             check,
         )?;
-        plan.content_of = Some(number).filter(|_| notes.is_empty());
+        plan.content_of = notes.is_empty().then_some(number);
         plan.notes = notes;
         Ok(plan)
     }

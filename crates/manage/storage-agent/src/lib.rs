@@ -37,7 +37,6 @@ fn cannot<E: std::fmt::Display>(action: impl Into<String>) -> impl Fn(E) -> Prob
 }
 
 /// Starts the agent, with its files beside `data_dir`. Returns the handler of its requests.
-#[must_use]
 pub fn start(data_dir: &Path) -> Box<host_agent::StorageHandler> {
     let agent = agent::Agent::start(Home(
         data_dir.with_file_name(storage_rules::request::DIRECTORY),

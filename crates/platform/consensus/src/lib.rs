@@ -96,6 +96,7 @@ mod machine;
 mod message;
 mod network;
 mod peers;
+mod rpc;
 mod runtime;
 mod serve;
 mod state;

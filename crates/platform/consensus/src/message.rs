@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
 
 use crate::engine::{Entry, SnapshotMeta, Types, Vote, bytes};
 use crate::limits;
 use crate::peers::Opening;
+use crate::rpc::{Appended, Ballot};
 use crate::{ClusterId, VoterId};
 
 /// The version of the messages that this release speaks.
@@ -36,8 +36,8 @@ pub(crate) enum Request {
         /// The leader has heard a quorum lately.
         quorum: bool,
     },
-    PreVote(VoteRequest<Types>),
-    Vote(VoteRequest<Types>),
+    PreVote(Ballot),
+    Vote(Ballot),
     Snapshot(Part),
     Transfer(TransferLeaderRequest<Types>),
     /// A caller's command, on its way to the leader.
@@ -63,7 +63,7 @@ pub(crate) struct Part {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    Append(AppendEntriesResponse<Types>),
+    Append(Appended),
     Vote(VoteResponse<Types>),
     /// More of the snapshot is wanted.
     More,
@@ -134,9 +134,8 @@ const fn unreadable(what: &'static str) -> MessageError {
 }
 
 pub(crate) fn encode<T: Serialize>(header: &Header, content: &T) -> Result<Vec<u8>, MessageError> {
-    let start = VERSION.to_be_bytes().to_vec();
-    let message = postcard::to_extend(&(header, content), start);
-    let message = message.map_err(|_| unreadable("encoding"))?;
+    let mut message = VERSION.to_be_bytes().to_vec();
+    postcard::to_extend(&(header, content), &mut message).map_err(|_| unreadable("encoding"))?;
     if message.len() > limits::MESSAGE_BYTES_MAX {
         return Err(unreadable("length"));
     }

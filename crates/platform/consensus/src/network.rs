@@ -12,7 +12,7 @@ use std::time::Duration;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
@@ -335,13 +335,16 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         // The engine would wait no longer than a heartbeat, which a busy disk can take.
         let patience = option.hard_ttl().max(self.post.timing.silence);
         let quorum = self.post.quorum.load(Ordering::Relaxed);
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
         let request = Request::Append { request, quorum };
         match self.ask(RPCTypes::AppendEntries, request, patience).await? {
-            Answer::Append(answer) => Ok(answer),
+            Answer::Append(answer) => answer
+                .result(previous, last)
+                .ok_or_else(|| self.unexpected()),
             _ => Err(self.unexpected()),
         }
     }
@@ -353,7 +356,7 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let patience = option.hard_ttl();
         match self
-            .ask(RPCTypes::Vote, Request::Vote(request), patience)
+            .ask(RPCTypes::Vote, Request::Vote(request.into()), patience)
             .await?
         {
             Answer::Vote(answer) => Ok(answer),
@@ -368,7 +371,7 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let patience = option.hard_ttl();
         match self
-            .ask(RPCTypes::Vote, Request::PreVote(request), patience)
+            .ask(RPCTypes::Vote, Request::PreVote(request.into()), patience)
             .await?
         {
             Answer::Vote(answer) => Ok(answer),

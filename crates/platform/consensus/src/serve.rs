@@ -1,5 +1,6 @@
 //! What this voter answers to the others.
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use tokio::time::{Duration, Instant, sleep_until};
 
@@ -7,6 +8,7 @@ use crate::engine::{Snapshot, SnapshotMeta, Types, Vote};
 use crate::error::ProposeError;
 use crate::machine::Image;
 use crate::message::{self, Answer, Header, Part, Refusal, Request};
+use crate::rpc::{Appended, Ballot};
 use crate::voter::{Inner, Voter};
 use crate::{StateMachine, VoterId};
 
@@ -66,13 +68,14 @@ impl<M: StateMachine> Inner<M> {
         let _place = places.try_acquire().map_err(|_| Refusal::Busy)?;
         let answer = match request {
             Request::Append { request, quorum } => {
+                let last = request.last_log_id();
                 let answer = self.raft.append_entries(request).await;
                 let answer = answer.map_err(|error| self.stopped(&error))?;
                 self.heard.lock().leader(header.from, quorum);
-                Answer::Append(answer)
+                Answer::Append(Appended::new(&answer, last))
             }
             Request::PreVote(request) => {
-                let answer = self.raft.pre_vote(request.clone()).await;
+                let answer = self.raft.pre_vote(self.vote_request(request)).await;
                 self.voted(
                     header.from,
                     &request,
@@ -80,7 +83,7 @@ impl<M: StateMachine> Inner<M> {
                 )
             }
             Request::Vote(request) => {
-                let answer = self.raft.vote(request.clone()).await;
+                let answer = self.raft.vote(self.vote_request(request)).await;
                 self.voted(
                     header.from,
                     &request,
@@ -139,12 +142,11 @@ impl<M: StateMachine> Inner<M> {
         Refusal::Stopped
     }
 
-    fn voted(
-        &self,
-        from: VoterId,
-        request: &VoteRequest<Types>,
-        answer: VoteResponse<Types>,
-    ) -> Answer {
+    fn vote_request(&self, ballot: Ballot) -> VoteRequest<Types> {
+        ballot.request(self.raft.metrics().borrow_watched().vote)
+    }
+
+    fn voted(&self, from: VoterId, request: &Ballot, answer: VoteResponse<Types>) -> Answer {
         if !answer.vote_granted && request.last_log_id < answer.last_log_id {
             self.heard.lock().refused(from);
         }

@@ -183,7 +183,7 @@ impl<M: StateMachine> Inner<M> {
         };
         Members {
             voters: pairs(&mut membership.voter_ids()),
-            learners: pairs(&mut membership.learner_ids()),
+            learners: pairs(&mut membership.non_write_voter_ids()),
             changing: membership.get_joint_config().len() > 1,
         }
     }

@@ -103,7 +103,7 @@ fn config(store: &Store, options: &Options, timing: &Timing) -> Config {
         max_in_snapshot_log_to_keep: options.log_kept,
         api_channel_size: Some(1024),
         notification_channel_size: Some(1024),
-        backoff: format!("{0}ms {0}ms {0}ms", millis(timing.heartbeat)),
+        backoff: Some(format!("{0}ms {0}ms {0}ms", millis(timing.heartbeat))),
         // Who may stand for election is known once the members are (`tend`).
         enable_elect: false,
         enable_pre_vote: Some(true),

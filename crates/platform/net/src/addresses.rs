@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use rtnetlink::packet_route::address::{
-    AddressAttribute, AddressFlags, AddressMessage, AddressProtocol, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage, AddressProtocol,
 };
 use tokio::time::Instant;
 
@@ -156,13 +156,14 @@ impl Net {
         lease: Lease,
         is_new: bool,
     ) -> Result<(), NetError> {
-        let mut request = self
-            .handle
-            .address()
-            .add(index, net.addr(), net.prefix_len());
+        let addresses = self.handle.address();
+        // An address that something else has added since the listing is not replaced.
+        let mut request = if is_new {
+            addresses.add_ip(index, net.addr(), net.prefix_len())
+        } else {
+            addresses.replace_ip(index, net.addr(), net.prefix_len())
+        };
         describe(request.message_mut(), net, lease.seconds()?);
-        // What came to be there since the look is not taken over.
-        let request = if is_new { request } else { request.replace() };
         if !lease.is_good() {
             return Err(NetError::Late(net.addr()));
         }
@@ -212,14 +213,14 @@ pub(crate) fn home(address: IpAddr, interfaces: &[Interface]) -> Option<(&Interf
 }
 
 fn describe(message: &mut AddressMessage, wanted: IpNet, seconds: u32) {
-    let mut times = CacheInfo::default();
+    let mut times = AddressCacheInfo::default();
     times.ifa_valid = seconds;
     // The host's own connections must not come from an address that leaves it. For IPv4 the first
     // address of a network is taken, for IPv6 the newest one that is not "deprecated".
     times.ifa_preferred = if wanted.addr().is_ipv4() { seconds } else { 0 };
     // The network's route is there, and has no end. Whether somebody else has the address was asked
     // by `probe`; the kernel's own question for IPv6 would keep it unusable for more than a second.
-    let flags = AddressFlags::Noprefixroute | AddressFlags::Nodad;
+    let flags = AddressFlags::NoPrefixRoute | AddressFlags::NoDad;
     message.attributes.extend([
         AddressAttribute::CacheInfo(times),
         AddressAttribute::Flags(flags),

@@ -140,7 +140,7 @@ impl Net {
     #[boxed::future]
     pub async fn interfaces(&self) -> Result<Vec<Interface>, NetError> {
         let listing = self.turns.list.lock().await;
-        let links = self.handle.link().get().execute().try_collect();
+        let links = self.handle.link().dump().execute().try_collect();
         let links: Vec<LinkMessage> = self.asked("list network interfaces", links).await?;
         drop(listing);
         let joined: BTreeSet<u32> = links.iter().filter_map(master).collect();
@@ -166,7 +166,7 @@ impl Net {
     /// All addresses, as the kernel tells them.
     pub(crate) async fn listed(&self) -> Result<Vec<AddressMessage>, NetError> {
         let _listing = self.turns.list.lock().await;
-        let addresses = self.handle.address().get().execute().try_collect();
+        let addresses = self.handle.address().dump().execute().try_collect();
         self.asked("list addresses", addresses).await
     }
 }

@@ -70,7 +70,10 @@ impl Proxy {
 
     /// Tells which destinations use this proxy.
     pub fn matcher(&self) -> Matcher {
-        Matcher::builder().all(&self.url).no(&self.direct).build()
+        Matcher::builder()
+            .all(&self.url)
+            .no(&self.direct)
+            .build_lossy()
     }
 }
 

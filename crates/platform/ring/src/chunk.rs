@@ -60,7 +60,12 @@ impl Chunk {
             // SAFETY: x86-64 has SSE2. Each piece has 16 bytes, and those of the target are aligned
             // like `offset`. The fence comes before any other access to the target.
             unsafe {
-                for (to, from) in target.chunks_exact_mut(64).zip(bytes.chunks_exact(64)) {
+                for (to, from) in target
+                    .as_chunks_mut::<64>()
+                    .0
+                    .iter_mut()
+                    .zip(bytes.as_chunks::<64>().0)
+                {
                     for at in [0, 16, 32, 48] {
                         let value = _mm_loadu_si128(from[at..].as_ptr().cast());
                         _mm_stream_si128(to[at..].as_mut_ptr().cast(), value);

@@ -134,7 +134,7 @@ impl RamDisk {
     ) -> bool {
         let Extent { offset, len } = extent;
         let left = &self.shared.unshared_reads;
-        let paused = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
+        let paused = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
         if paused.is_ok() || offset.saturating_add(len) > self.shared.bytes.load(Ordering::Acquire)
         {
             return false;

@@ -155,7 +155,7 @@ impl Owned {
 
     /// The bytes of a write.
     pub fn data(&self, lba: u64, sequence: u64, into: &mut [u8]) {
-        for (place, block) in (lba..).zip(into.chunks_exact_mut(BYTES)) {
+        for (place, block) in (lba..).zip(into.as_chunks_mut::<BYTES>().0) {
             block::fill(block, self.owner, place, sequence);
         }
     }
@@ -187,7 +187,7 @@ impl Owned {
             return Err(Wrong { owner, lba, what });
         }
         let states = self.states(span);
-        for ((place, state), block) in (lba..).zip(states).zip(data.chunks_exact(BYTES)) {
+        for ((place, state), block) in (lba..).zip(states).zip(data.as_chunks::<BYTES>().0) {
             state.busy = false;
             let wrong = |what| Wrong {
                 owner,
@@ -216,7 +216,7 @@ impl Owned {
     pub fn adopt(&mut self, span: Span, data: &[u8]) -> Result<(), Wrong> {
         let owner = self.owner;
         self.give_back(span);
-        for (place, block) in (span.lba..).zip(data.chunks_exact(BYTES)) {
+        for (place, block) in (span.lba..).zip(data.as_chunks::<BYTES>().0) {
             let found = block::sequence_of(block, owner, place).map_err(|error| Wrong {
                 owner,
                 lba: place,

@@ -89,8 +89,8 @@ impl Bed {
     }
 
     fn store(&mut self, lba: u64, data: &[u8]) {
-        for (lba, block) in (lba..).zip(data.chunks_exact(BYTES)) {
-            self.disk.insert(lba, block.try_into().unwrap());
+        for (lba, block) in (lba..).zip(data.as_chunks::<BYTES>().0) {
+            self.disk.insert(lba, *block);
         }
     }
 
@@ -166,7 +166,7 @@ impl Bed {
             }
             5 | 6 => {
                 let (span, data) = self.unknown();
-                for (lba, block) in (span.lba..).zip(data.chunks_exact(BYTES)) {
+                for (lba, block) in (span.lba..).zip(data.as_chunks::<BYTES>().0) {
                     if self.rng.bool() {
                         self.store(lba, block);
                     }

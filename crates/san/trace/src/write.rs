@@ -39,7 +39,7 @@ impl<W: Write> PcapWriter<W> {
         let len = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
         let mut header = [0; 16];
         let fields = [seconds, nanos, len(bytes.len()), len(length)];
-        for (place, field) in header.chunks_exact_mut(4).zip(fields) {
+        for (place, field) in header.as_chunks_mut::<4>().0.iter_mut().zip(fields) {
             place.copy_from_slice(&field.to_le_bytes());
         }
         self.out.write_all(&header)?;

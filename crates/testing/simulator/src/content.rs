@@ -31,7 +31,7 @@ impl Tag {
     #[must_use]
     pub fn to_block(self) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
-        for (index, word) in block.chunks_exact_mut(8).enumerate() {
+        for (index, word) in block.as_chunks_mut::<8>().0.iter_mut().enumerate() {
             word.copy_from_slice(&self.word(index as u64).to_le_bytes());
         }
         block

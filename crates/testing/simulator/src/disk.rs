@@ -158,7 +158,7 @@ impl Disk {
             }
             Work::Write { lba, data, fua } => {
                 let mut landings = Vec::new();
-                for (lba, block) in (*lba..).zip(data.chunks_exact(BLOCK_BYTES)) {
+                for (lba, block) in (*lba..).zip(data.as_chunks::<BLOCK_BYTES>().0) {
                     self.landings += 1;
                     let (at, place) = (lba as usize * BLOCK_BYTES, lba as usize);
                     self.visible[at..at + BLOCK_BYTES].copy_from_slice(block);

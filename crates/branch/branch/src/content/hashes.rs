@@ -57,7 +57,7 @@ pub(crate) struct Key(Digest);
 impl Key {
     fn of(what: &(impl Serialize + ?Sized), secrets: &Secrets, version: Version) -> Self {
         // Whatever is given here can be written.
-        let mut bytes = postcard::to_stdvec(what).unwrap_or_default();
+        let mut bytes = postcard::to_vec(what).unwrap_or_default();
         bytes.extend(secrets.of(version).name().as_slice());
         Self(Algorithm::Sha256.hash(&bytes))
     }

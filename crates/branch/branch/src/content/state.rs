@@ -102,7 +102,7 @@ impl State {
     /// Everything of it.
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         // Numbers can always be written.
-        postcard::to_stdvec(&self).unwrap_or_default()
+        postcard::to_vec(&self).unwrap_or_default()
     }
 
     /// Whether it was changed so long ago that nothing of that is still under way.

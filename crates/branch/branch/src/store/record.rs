@@ -113,5 +113,5 @@ pub(super) fn read(bytes: &[u8]) -> Option<Record> {
 
 pub(super) fn write(record: &Record) -> Vec<u8> {
     // Nothing in it can fail to be written.
-    postcard::to_stdvec(record).unwrap_or_default()
+    postcard::to_vec(record).unwrap_or_default()
 }

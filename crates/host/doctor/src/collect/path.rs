@@ -233,7 +233,7 @@ impl Prober {
             self.identifier.to_be_bytes(),
             self.sequence.to_be_bytes(),
         ];
-        for (place, bytes) in packet.chunks_exact_mut(2).zip(fields) {
+        for (place, bytes) in packet.as_chunks_mut::<2>().0.iter_mut().zip(fields) {
             place.copy_from_slice(&bytes);
         }
         if self.peer.is_ipv4() {

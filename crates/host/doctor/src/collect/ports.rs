@@ -63,6 +63,7 @@ fn socket(line: &str, six: bool) -> Option<Socket> {
 }
 
 /// The kernel prints each 32-bit word of an address as a number of the host's own byte order.
+#[expect(clippy::host_endian_bytes, reason = "the kernel prints in host order")]
 fn word(text: &str) -> Option<[u8; 4]> {
     u32::from_str_radix(text, 16).ok().map(u32::to_ne_bytes)
 }
@@ -73,7 +74,7 @@ fn four_of(text: &str) -> Option<IpAddr> {
 
 fn six_of(text: &str) -> Option<IpAddr> {
     let mut bytes = [0u8; 16];
-    for (number, place) in bytes.chunks_exact_mut(4).enumerate() {
+    for (number, place) in bytes.as_chunks_mut::<4>().0.iter_mut().enumerate() {
         place.copy_from_slice(&word(text.get(number * 8..number * 8 + 8)?)?);
     }
     Some(IpAddr::from(Ipv6Addr::from(bytes)))

@@ -349,8 +349,9 @@ impl Engine {
         export.extend(self.export_flags(shape).to_be_bytes());
         self.tell(code, reply::INFO, &export);
         if wanted
-            .chunks_exact(2)
-            .any(|kind| kind == info::NAME.to_be_bytes())
+            .as_chunks::<2>()
+            .0
+            .contains(&info::NAME.to_be_bytes())
         {
             let mut name = Vec::from(info::NAME.to_be_bytes());
             name.extend(self.name.as_bytes());

@@ -51,7 +51,7 @@ impl Memory {
     ) -> io::Result<()> {
         let taken = self
             .budget
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                 left.checked_sub(size)
             });
         taken.map_err(|_| io::Error::other("the clients have added too much memory"))?;

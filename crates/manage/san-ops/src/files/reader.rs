@@ -451,7 +451,9 @@ async fn volume(fish: &mut Guestfish, device: &str, found: Option<&str>) -> File
 /// The name of a file in these tar blocks that ntfs-3g cannot read.
 fn reparse_point(blocks: &[u8]) -> Option<String> {
     let header = blocks
-        .chunks_exact(512)
+        .as_chunks::<512>()
+        .0
+        .iter()
         .find(|it| it[156] == b'2' && it[157..].starts_with(REPARSE_POINT.as_bytes()))?;
     Some(String::from_utf8_lossy(&header[..100]).replace('\0', ""))
 }

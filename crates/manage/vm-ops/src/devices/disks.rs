@@ -126,7 +126,7 @@ impl Vm {
             disk: disk.clone(),
             size,
         })?;
-        let running = Some(&self.running).filter(|_| self.standing.at.is_none());
+        let running = self.standing.at.is_none().then_some(&self.running);
         crate::disks::grow(&self.node, &disk, size, running).await?;
         let size = look(&self.node, |state| database::volume_of(state, &disk))?.size;
         let shown = user_text::size::show(size);

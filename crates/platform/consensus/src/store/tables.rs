@@ -34,7 +34,7 @@ fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, St
 }
 
 fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, StoreError> {
-    postcard::to_stdvec(value).map_err(|_| StoreError::Damaged { what })
+    postcard::to_vec(value).map_err(|_| StoreError::Damaged { what })
 }
 
 /// One view of the store.

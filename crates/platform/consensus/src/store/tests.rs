@@ -215,7 +215,7 @@ fn a_message_holds_so_many_bytes() {
 }
 
 fn hex(value: &impl serde::Serialize) -> String {
-    let bytes = postcard::to_stdvec(value).unwrap();
+    let bytes = postcard::to_vec(value).unwrap();
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

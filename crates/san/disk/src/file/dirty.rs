@@ -159,7 +159,7 @@ impl Dirty {
     fn count(&self, len: u64, bound: Bound) -> bool {
         let more = |waiting| self.with(waiting, len, bound);
         self.waiting
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, more)
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, more)
             .is_ok()
     }
 

@@ -108,8 +108,8 @@ impl Record {
         let start = head(old.len());
         let mut bytes = Buffer::zeroed(start + old.len());
         bytes[start..].copy_from_slice(old);
-        let sums = bytes[HEAD..start].chunks_exact_mut(4);
-        for (place, sector) in sums.zip(new.chunks_exact(SECTOR)) {
+        let sums = bytes[HEAD..start].as_chunks_mut::<4>().0.iter_mut();
+        for (place, sector) in sums.zip(new.as_chunks::<SECTOR>().0) {
             place.copy_from_slice(&sum(sector));
         }
         let len = u32::try_from(old.len()).unwrap_or(u32::MAX);

@@ -63,7 +63,7 @@ pub(crate) enum Outcome {
 
 pub(crate) fn message(head: &impl Serialize, data: Vec<u8>) -> Message {
     Message {
-        head: postcard::to_stdvec(head).unwrap_or_default(),
+        head: postcard::to_vec(head).unwrap_or_default(),
         data,
     }
 }

@@ -87,7 +87,7 @@ impl UndoLog {
                 .filter(|_| used <= room.min(SNAPSHOT_UNDO_BLOCKS_MAX))
         };
         self.used
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, grow)
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, grow)
             .ok()
     }
 

@@ -205,7 +205,12 @@ pub fn luns(data: &[u8]) -> Result<Vec<u64>, BadAnswer> {
         .ok_or_else(|| bad("REPORT LUNS", "shorter than 8 bytes"))?;
     let len = wire::index(wire::be32(data, 0));
     let list = rest.get(..len).unwrap_or(rest);
-    Ok(list.chunks_exact(8).map(|lun| wire::be64(lun, 0)).collect())
+    Ok(list
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .map(|lun| wire::be64(lun, 0))
+        .collect())
 }
 
 /// ASYMMETRIC ACCESS STATE.
@@ -281,7 +286,9 @@ pub fn port_groups(data: &[u8]) -> Result<Vec<PortGroup>, BadAnswer> {
             state: GroupState::from_code(first & 0x0f),
             preferred: first & 0x80 != 0,
             ports: ports
-                .chunks_exact(4)
+                .as_chunks::<4>()
+                .0
+                .iter()
                 .map(|port| wire::be16(port, 2))
                 .collect(),
         });
@@ -314,7 +321,7 @@ pub fn lba_status(data: &[u8], asked: u64) -> Result<Vec<Run>, BadAnswer> {
     let list = rest.get(..len).unwrap_or(rest);
     let mut runs = Vec::new();
     let mut next = None;
-    for descriptor in list.chunks_exact(16) {
+    for descriptor in list.as_chunks::<16>().0 {
         let (lba, blocks) = (wire::be64(descriptor, 0), wire::be32(descriptor, 8));
         let end = lba.checked_add(u64::from(blocks)).filter(|_| blocks > 0);
         let follows = match next {

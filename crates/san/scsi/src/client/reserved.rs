@@ -90,7 +90,9 @@ pub fn wanted(data: &[u8]) -> u32 {
 pub fn keys(data: &[u8]) -> Result<Keys, BadAnswer> {
     let (generation, list) = list(data, "READ KEYS")?;
     let keys = list
-        .chunks_exact(8)
+        .as_chunks::<8>()
+        .0
+        .iter()
         .map(|key| Key(wire::be64(key, 0)))
         .collect();
     Ok(Keys { generation, keys })

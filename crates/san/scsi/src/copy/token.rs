@@ -310,8 +310,13 @@ pub(super) fn ranges(list: &[u8], start: usize, unit: &Unit) -> Result<Vec<(u64,
     if count == 0 || count > limits::TOKEN_RANGES {
         return Err(Response::invalid_parameter(wire::len16(field), Some(7)));
     }
-    let read = |it: &[u8]| (wire::be64(it, 0), wire::be32(it, 8));
-    let ranges: Vec<_> = descriptors.chunks_exact(RANGE).map(read).collect();
+    let read = |it: &[u8; RANGE]| (wire::be64(it, 0), wire::be32(it, 8));
+    let ranges: Vec<_> = descriptors
+        .as_chunks::<RANGE>()
+        .0
+        .iter()
+        .map(read)
+        .collect();
     let end = |range: &(u64, u32)| range.0.checked_add(u64::from(range.1));
     if ranges
         .iter()

@@ -572,8 +572,8 @@ fn every_action_after_every_reservation() {
 
 /// Orders spelled in seven bytes each, and checked as those above: the fuzzer's way in, which has this file as a module.
 pub(crate) fn play(data: &[u8]) {
-    let orders = data.chunks_exact(7).take(200).map(|bytes| {
-        let [from, action, kind, key, service_key, flags, also] = bytes.try_into().unwrap();
+    let orders = data.as_chunks::<7>().0.iter().take(200).map(|bytes| {
+        let [from, action, kind, key, service_key, flags, also] = *bytes;
         let action = action % 8;
         let named = (also & 0x80 != 0 && action != 7).then(|| {
             let each = (0..N).filter(|i| also >> i & 1 != 0);

@@ -671,7 +671,11 @@ impl Run<'_> {
 
     /// What a read has brought.
     fn look(&mut self, place: Range<usize>, began: u64, bytes: &[u8]) -> Result<(), Violation> {
-        let found = bytes.chunks_exact(BLOCK_BYTES).map(Content::of);
+        let found = bytes
+            .as_chunks::<BLOCK_BYTES>()
+            .0
+            .iter()
+            .map(|block| Content::of(block));
         let found: Vec<Content> = found.take(place.len()).collect();
         self.books.whole(&place, &found, began)?;
         for (sector, found) in place.zip(found) {
@@ -722,7 +726,7 @@ fn read(place: &Range<usize>) -> Request {
 /// Sectors that say which write they are of.
 fn written(operation: u64, place: &Range<usize>) -> Buffer {
     let mut buffer = Buffer::zeroed(place.len() * BLOCK_BYTES);
-    for (sector, bytes) in place.clone().zip(buffer.chunks_exact_mut(BLOCK_BYTES)) {
+    for (sector, bytes) in place.clone().zip(buffer.as_chunks_mut::<BLOCK_BYTES>().0) {
         let (lba, value) = (sector as u64, 0);
         let tag = Tag {
             operation,

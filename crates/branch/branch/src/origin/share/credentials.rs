@@ -37,7 +37,7 @@ impl Ticket {
 
     /// The value of an `Authorization` header.
     pub(crate) fn to_header(&self) -> Option<HeaderValue> {
-        let encoded = STANDARD.encode(postcard::to_stdvec(self).ok()?);
+        let encoded = STANDARD.encode(postcard::to_vec(self).ok()?);
         let mut value = HeaderValue::from_str(&format!("{TICKET} {encoded}")).ok()?;
         value.set_sensitive(true);
         Some(value)
