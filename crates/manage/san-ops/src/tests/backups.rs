@@ -19,11 +19,12 @@ fn nas() -> String {
 
 /// The service looks for the worker beside its own program, which here is the test.
 fn link_worker() {
-    let link = std::env::current_exe()
-        .unwrap()
-        .with_file_name("sanctum-backup");
+    let test = std::env::current_exe().unwrap();
+    let link = test.with_file_name("sanctum-backup");
+    // Cargo puts tests below `build`, which is beside the programs.
+    let build = test.ancestors().find(|it| it.ends_with("build")).unwrap();
     // Another test may have made the link.
-    std::os::unix::fs::symlink("../sanctum-backup", &link).ok();
+    std::os::unix::fs::symlink(build.with_file_name("sanctum-backup"), &link).ok();
     assert!(link.exists(), "run `cargo build --workspace --bins` first");
 }
 
