@@ -171,7 +171,7 @@ impl Post {
         troubles.clone()
     }
 
-    /// The engine cancels a heartbeat before it times out here. An idle cluster sends nothing else, so a series of
+    /// A [`Link`] cancels a heartbeat before it times out here. An idle cluster sends nothing else, so a series of
     /// canceled requests is the only sign of a voter that has lost power.
     fn note_request(&self, to: VoterId) {
         let now = Instant::now();
@@ -261,6 +261,14 @@ impl RaftNetworkFactory<Types> for Links {
             to,
             member: member.clone(),
             post: Arc::clone(&self.post),
+            heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, to: VoterId, member: &Member) -> Link {
+        Link {
+            heartbeats: true,
+            ..self.new_client(to, member).await
         }
     }
 }
@@ -271,6 +279,8 @@ pub(crate) struct Link {
     to: VoterId,
     member: Member,
     post: Arc<Post>,
+    /// The engine sends only heartbeats on it.
+    heartbeats: bool,
 }
 
 impl Link {
@@ -284,14 +294,18 @@ impl Link {
         let member = current.as_ref().unwrap_or(&self.member);
         let asked = self.post.ask(self.to, member, &request, patience);
         asked.await.map_err(|error| match error {
-            AskError::Late => RPCError::Timeout(Timeout {
-                action,
-                id: self.post.store.identity().voter,
-                target: self.to,
-                timeout: patience,
-            }),
+            AskError::Late => self.timed_out(action, patience),
             // Also what is refused: the engine then leaves a pause before it asks again.
             error => RPCError::Unreachable(Unreachable::new(&error)),
+        })
+    }
+
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RPCError<Types> {
+        RPCError::Timeout(Timeout {
+            action,
+            id: self.post.store.identity().voter,
+            target: self.to,
+            timeout,
         })
     }
 
@@ -341,7 +355,15 @@ impl RaftNetworkV2<Types> for Link {
         let quorum = self.post.quorum.load(Ordering::Relaxed);
         let (previous, last) = (request.prev_log_id, request.last_log_id());
         let request = Request::Append { request, quorum };
-        match self.ask(RPCTypes::AppendEntries, request, patience).await? {
+        let asked = self.ask(RPCTypes::AppendEntries, request, patience);
+        // The engine sends no heartbeat while one is unanswered, so one lost message could outlast the leader's lease.
+        let answer = if self.heartbeats {
+            let answer = tokio::time::timeout(option.hard_ttl(), asked).await;
+            answer.map_err(|_| self.timed_out(RPCTypes::AppendEntries, option.hard_ttl()))?
+        } else {
+            asked.await
+        };
+        match answer? {
             Answer::Append(answer) => answer
                 .result(previous, last)
                 .ok_or_else(|| self.unexpected()),

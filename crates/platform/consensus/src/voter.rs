@@ -9,8 +9,7 @@ use openraft::errors::{
     ChangeMembershipError, ClientWriteError, InitializeError, LinearizableReadError, RaftError,
 };
 use openraft::impls::ProgressResponder;
-use openraft::raft::{ClientWriteResponse, TransferLeaderRequest};
-use openraft::storage::RaftLogReader;
+use openraft::raft::ClientWriteResponse;
 use openraft::{AsyncRuntime, ChangeMembers, Config, Raft, ReadPolicy, SnapshotPolicy};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Semaphore, watch};
@@ -144,17 +143,8 @@ impl<M: StateMachine> Voter<M> {
         let links = Links {
             post: Arc::clone(&post),
         };
-        let vote = store.clone().read_vote().await;
-        let vote = vote.map_err(|error| engine_error(&error))?;
         let raft = Raft::new(id, config, links, store, driver).await;
         let raft = raft.map_err(|error| engine_error(&error))?;
-        // The engine renews the last leader's lease at startup, to protect lease reads. We use none, and a disk witness
-        // must vote as soon as it starts on another node. A transfer to no member ends that lease.
-        if let Some(vote) = vote {
-            let request = TransferLeaderRequest::new(vote, VoterId::default(), None);
-            let ended = raft.handle_transfer_leader(request).await;
-            let _ = ended.map_err(|error| engine_error(&error))?;
-        }
         let inner = Arc::new(Inner {
             raft: Box::new(Box::new(raft)),
             post,
@@ -344,8 +334,8 @@ impl<M: StateMachine> Voter<M> {
         self.inner.change(change, true).await
     }
 
-    /// Makes these members the voters, in one step that both the old and the new ones decide (joint
-    /// consensus). A voter that is not among them is no member any more.
+    /// Makes these members the voters, through joint consensus unless the old and new quorums
+    /// intersect. A voter that is not among them is no member any more.
     ///
     /// # Errors
     /// See [`ChangeError`]. After [`ChangeError::Unknown`] it may be half way; the leader finishes

@@ -41,8 +41,15 @@ impl RaftLogReader<Types> for Store {
         Ok(read.await?)
     }
 
+    /// Returns a vote for another member as uncommitted, which is all that Raft needs to remember. Otherwise the engine
+    /// renews that leader's lease at startup, to protect lease reads. We use none, and a disk witness must vote as soon
+    /// as it starts on another node.
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.look(Reading::vote).await?)
+        let own = self.identity().voter;
+        Ok(self.look(Reading::vote).await?.map(|mut vote| {
+            vote.committed &= vote.leader_id.voted_for == own;
+            vote
+        }))
     }
 }
 

@@ -19,7 +19,9 @@ struct Fresh;
 
 impl StoreBuilder<Types, Store, Driver<Register>> for Fresh {
     async fn build(&self) -> Result<((), Store, Driver<Register>), StorageError<Types>> {
-        let store = Store::in_memory(&Memory::new(), IDENTITY).unwrap();
+        // The suite's own node has the ID 0.
+        let voter = VoterId(0);
+        let store = Store::in_memory(&Memory::new(), Identity { voter, ..IDENTITY }).unwrap();
         Ok(((), store.clone(), Driver::new(Register::default(), store)))
     }
 }

@@ -138,6 +138,43 @@ fn nodes_that_lose_one_another_keep_their_leader() {
 }
 
 #[test]
+fn a_restarted_witness_stays_with_the_leader_that_it_hears() {
+    simulate(13, async {
+        let mut cluster = Cluster::new(3, true).await;
+        let leader = cluster.wait_for_leader().await;
+        let ids: Vec<_> = cluster.hosts.iter().map(|host| host.id).collect();
+        let term = cluster.state(leader).unwrap().term;
+        cluster.kill(2, false).await;
+        cluster.start(2).await;
+        sleep(timing().silence).await;
+        // Without writes, the other node's log stays current.
+        cluster.network.isolate(ids[leader], &[ids[1 - leader]]);
+        sleep(timing().rescue).await;
+        assert_eq!(cluster.state(2).unwrap().term, term);
+    });
+}
+
+#[test]
+fn a_lost_heartbeat_does_not_cost_the_quorum() {
+    simulate(14, async {
+        let cluster = Cluster::new(2, false).await;
+        let leader = cluster.wait_for_leader().await;
+        let (from, to) = (cluster.hosts[leader].id, cluster.hosts[1 - leader].id);
+        let term = cluster.state(leader).unwrap().term;
+        for _ in 0..10 {
+            cluster.network.cut(from, to);
+            sleep(timing().heartbeat).await;
+            cluster.network.heal();
+            for _ in 0..40 {
+                sleep(timing().heartbeat / 4).await;
+                let state = cluster.state(leader).unwrap();
+                assert_eq!((state.term, state.quorum), (term, true));
+            }
+        }
+    });
+}
+
+#[test]
 fn two_nodes_and_a_witness_survive_either_node() {
     simulate(5, async {
         let mut cluster = Cluster::new(3, true).await;
