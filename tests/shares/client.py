@@ -98,6 +98,8 @@ class _Unsolicited:
     def __init__(self) -> None:
         self.session_id = 0
         self.message = SMB2HeaderRequest()
+        self.message["command"] = 18  # OPLOCK_BREAK
+        self.encrypted = self.signed = False
         self.response_event = threading.Event()
         self.response_event_lock = threading.Lock()
         self.bodies: queue.Queue[bytes] = queue.Queue()
@@ -106,7 +108,7 @@ class _Unsolicited:
 
 
 class _Connection(Connection):  # type: ignore[misc]
-    """Sends `Message`s, and rejects unprotected responses, which smbprotocol would accept."""
+    """Sends `Message`s, and rejects unprotected responses."""
 
     tree_response = b""
 
@@ -122,7 +124,9 @@ class _Connection(Connection):  # type: ignore[misc]
         if session and header["command"].get_value() > 1 and Response(header).status not in exempt:
             assert not session.encrypt_data, "the response to an encrypted request is not encrypted"
             assert header["flags"].has_flag(8), "the response is not signed"
-        super().verify_signature(header, session_id, force)
+        # The server has no key for a session that it has deleted.
+        if header["flags"].has_flag(8) or Response(header).status != "USER_SESSION_DELETED":
+            super().verify_signature(header, session_id, force)
 
     def receive(self, request: Any, wait: bool = True, timeout: float | None = None, **_: object) -> Any:
         header = super().receive(request, wait, timeout or TIMEOUT, resolve_symlinks=False)
