@@ -112,7 +112,13 @@ class SanctumServer(Server):
         self.cli.delete_target(name)
         for device in devices:
             foreign = self.cli.device(device).get("kind") != "image"
-            self.cli.remove_device(device, delete_file=not foreign)
+            try:
+                self.cli.remove_device(device, delete_file=not foreign)
+            except CommandFailed as error:
+                if "failover cluster has reserved it" not in str(error):
+                    raise
+                # The image goes with the server's directory.
+                self.cli.remove_device(device, delete_file=False)
         for account in self._proofs(target):
             self.accounts[account.user] -= 1
             if self.accounts[account.user] == 0:

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 79] = [
+const PACKAGES: [&str; 83] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -61,6 +61,10 @@ const PACKAGES: [&str; 79] = [
     "debhelper",
     "dpkg-dev",
     "help2man",
+    "libssl-dev",
+    "pkgconf",
+    "apt-utils",
+    "sqop",
     "open-isns-server",
     "samba-ad-dc",
     "samba-ad-provision",
