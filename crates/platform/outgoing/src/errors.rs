@@ -87,7 +87,10 @@ pub fn describe(error: Cause<'_>) -> String {
             return text;
         }
         let text = match cause.to_string().as_str() {
-            "error sending request" | "client error (Connect)" | "client error (SendRequest)" => {
+            "error sending request"
+            | "client error (Connect)"
+            | "client error (SendRequest)"
+            | "tcp connect error" => {
                 continue;
             }
             "tunnel error: unsuccessful" => {
