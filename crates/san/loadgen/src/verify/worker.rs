@@ -84,8 +84,6 @@ pub(super) struct Worker {
     ask_capacity: bool,
     rng: fastrand::Rng,
     away_since: Option<Instant>,
-    /// The previous connection was killed before its login had ended.
-    killed_in_login: bool,
     last_loss: String,
     /// Since when the unit says that it is not ready, and why.
     not_ready: Option<(Instant, u16)>,
@@ -119,7 +117,6 @@ impl Worker {
             ask_capacity: true,
             rng: fastrand::Rng::with_seed(seed),
             away_since: Some(now),
-            killed_in_login: false,
             last_loss: "never connected".to_owned(),
             not_ready: None,
             adopting: options.adopt.then_some(0),
@@ -140,11 +137,7 @@ impl Worker {
         options: &Options,
         board: &mut Board,
     ) -> Result<(), VerifyError> {
-        // A busy target may read the login of a killed connection after the next one, which it then replaces.
-        let in_login = self.away_since.is_some();
-        let replaced = in_login && self.killed_in_login;
-        self.killed_in_login = in_login && killed;
-        if !killed && !replaced {
+        if !killed {
             board.report.losses += 1;
             if options.away_max.is_zero() {
                 return Err(VerifyError::Lost {
