@@ -5,9 +5,9 @@
 //! The mount must outlive the process that serves it. The kernel keeps a FUSE connection for as
 //! long as anybody has its descriptor, and since Linux 6.9 it sends unanswered requests again when
 //! told to (`FUSE_NOTIFY_RESEND`). A successor gets a duplicate of the descriptor, on which INIT has
-//! long been answered. The `fuser` crate (0.18) always begins with the handshake
-//! (`Session::from_fd` waits for INIT and takes any other request for an error), keeps what was
-//! negotiated to itself, and has no such notification. What one file needs is small: [`wire`].
+//! long been answered. The `fuser` crate always begins with the handshake
+//! (`Session::from_fd` waits for INIT and takes any other request for an error), and keeps what was
+//! negotiated to itself. What one file needs is small: [`wire`].
 //!
 //! # Sketch
 //!

@@ -288,13 +288,13 @@ impl Link {
         &self,
         action: RPCTypes,
         request: Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Answer, RPCError<Types>> {
         let current = self.post.members.lock().find(self.to).cloned();
         let member = current.as_ref().unwrap_or(&self.member);
-        let asked = self.post.ask(self.to, member, &request, patience);
+        let asked = self.post.ask(self.to, member, &request, timeout);
         asked.await.map_err(|error| match error {
-            AskError::Late => self.timed_out(action, patience),
+            AskError::Late => self.timed_out(action, timeout),
             // Also what is refused: the engine then leaves a pause before it asks again.
             error => RPCError::Unreachable(Unreachable::new(&error)),
         })
@@ -318,7 +318,7 @@ impl Link {
         &self,
         vote: Vote,
         snapshot: Snapshot,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
         let Image { version, bytes } = snapshot.snapshot;
         let mut offset = 0;
@@ -332,7 +332,7 @@ impl Link {
                 offset: u64::try_from(offset).unwrap_or(u64::MAX),
                 bytes: bytes.get(offset..end).unwrap_or_default().to_vec(),
             };
-            let asked = self.ask(RPCTypes::InstallSnapshot, Request::Snapshot(part), patience);
+            let asked = self.ask(RPCTypes::InstallSnapshot, Request::Snapshot(part), timeout);
             match asked.await? {
                 Answer::More if end < bytes.len() => offset = end,
                 Answer::Snapshot(vote) => return Ok(SnapshotResponse::new(vote)),
@@ -351,11 +351,11 @@ impl RaftNetworkV2<Types> for Link {
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         // The engine would wait no longer than a heartbeat, which a busy disk can take.
-        let patience = option.hard_ttl().max(self.post.timing.silence);
+        let timeout = option.hard_ttl().max(self.post.timing.silence);
         let quorum = self.post.quorum.load(Ordering::Relaxed);
         let (previous, last) = (request.prev_log_id, request.last_log_id());
         let request = Request::Append { request, quorum };
-        let asked = self.ask(RPCTypes::AppendEntries, request, patience);
+        let asked = self.ask(RPCTypes::AppendEntries, request, timeout);
         // The engine sends no heartbeat while one is unanswered, so one lost message could outlast the leader's lease.
         let answer = if self.heartbeats {
             let answer = tokio::time::timeout(option.hard_ttl(), asked).await;
@@ -376,9 +376,9 @@ impl RaftNetworkV2<Types> for Link {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let patience = option.hard_ttl();
+        let timeout = option.hard_ttl();
         match self
-            .ask(RPCTypes::Vote, Request::Vote(request.into()), patience)
+            .ask(RPCTypes::Vote, Request::Vote(request.into()), timeout)
             .await?
         {
             Answer::Vote(answer) => Ok(answer),
@@ -391,9 +391,9 @@ impl RaftNetworkV2<Types> for Link {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let patience = option.hard_ttl();
+        let timeout = option.hard_ttl();
         match self
-            .ask(RPCTypes::Vote, Request::PreVote(request.into()), patience)
+            .ask(RPCTypes::Vote, Request::PreVote(request.into()), timeout)
             .await?
         {
             Answer::Vote(answer) => Ok(answer),
@@ -422,12 +422,9 @@ impl RaftNetworkV2<Types> for Link {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let patience = option.hard_ttl();
+        let timeout = option.hard_ttl();
         let request = Request::Transfer(request);
-        match self
-            .ask(RPCTypes::TransferLeader, request, patience)
-            .await?
-        {
+        match self.ask(RPCTypes::TransferLeader, request, timeout).await? {
             Answer::Transfer(answer) => Ok(answer),
             _ => Err(self.unexpected()),
         }
