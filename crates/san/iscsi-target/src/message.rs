@@ -2,15 +2,17 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use iscsi::target::Negotiated;
 use lun::gate::{Gate, Grant, Waiter};
 use lun::{BarrierRequest, LogicalUnit, Participant, Place};
 use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use scsi::{Change, Nexus};
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -173,6 +175,8 @@ pub(crate) enum Refusal {
     Taken,
     /// The old session of this nexus does not end.
     Stuck,
+    /// The initiator has closed the connection, so the login must not replace a session.
+    Abandoned,
     /// Its portal is drained, or the target has moved: the next login is told where to.
     Moved,
     /// The initiator has as many sessions with the target as it may have.
@@ -198,6 +202,7 @@ impl Refusal {
                 "another initiator is logged in, and the target allows only one initiator at a time"
             }
             Self::Stuck => "commands of the initiator's previous session have not finished",
+            Self::Abandoned => "the initiator closed the connection during the login",
             Self::Moved => "the portal was drained or the target was redirected during the login",
             Self::Enough => "the initiator has reached its limit of sessions with this target",
             Self::Exhausted => "the service cannot accept more sessions",
@@ -220,6 +225,7 @@ impl Refusal {
             Self::Forbidden
             | Self::Taken
             | Self::Stuck
+            | Self::Abandoned
             | Self::Enough
             | Self::Exhausted
             | Self::NoSession
@@ -337,6 +343,19 @@ pub(crate) struct Login {
     pub(crate) local: SocketAddr,
     pub(crate) proof: Option<Proof>,
     pub(crate) negotiated: Negotiated,
+    /// `None` for a proxy session.
+    pub(crate) socket: Option<Weak<OwnedFd>>,
+}
+
+impl Login {
+    /// Whether its connection is closed, even if the shard has not read that yet.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        let is_closed = |socket: Arc<OwnedFd>| {
+            let mut sockets = [PollFd::new(&socket, PollFlags::RDHUP)];
+            poll(&mut sockets, Some(&Timespec::default())) == Ok(1)
+        };
+        (self.socket.as_ref()).is_some_and(|socket| socket.upgrade().is_none_or(is_closed))
+    }
 }
 
 /// Decides who wins when a command is aborted while its change waits: the change has begun, or the

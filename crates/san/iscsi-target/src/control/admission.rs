@@ -57,6 +57,9 @@ impl Control {
                 return Err(Refusal::Taken);
             }
             if speaks {
+                if login.is_abandoned() {
+                    return Err(Refusal::Abandoned);
+                }
                 self.end_peer_sessions(&login.target, Some(&before)).await;
             }
             match self
@@ -68,6 +71,8 @@ impl Control {
                 // change of the configuration slip in between.
                 Ok(session) => return Ok(session),
                 Err(Obstacle::Refused(refusal)) => return Err(refusal),
+                // The session may be that of the initiator's next attempt, which overtook this one.
+                Err(Obstacle::Old(..)) if login.is_abandoned() => return Err(Refusal::Abandoned),
                 Err(Obstacle::Old(old, ended)) => {
                     let reason = "the initiator logged in again with the same ISID";
                     self.send(

@@ -118,6 +118,7 @@ impl Control {
             local: command.peer,
             proof: None,
             negotiated: Negotiated::default(),
+            socket: None,
         };
         let exclusive = self
             .shared

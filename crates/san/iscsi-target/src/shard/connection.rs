@@ -124,7 +124,7 @@ impl iscsi::Output for Out {
 /// One TCP connection.
 pub(super) struct Connection {
     pub(super) generation: u32,
-    socket: Fd,
+    pub(super) socket: Fd,
     pub(super) peer: SocketAddr,
     pub(super) local: SocketAddr,
     pub(super) portal: Arc<PortalState>,

@@ -235,7 +235,7 @@ impl Shard {
             Refusal::Unproven => LoginStatus::AuthenticationFailure,
             Refusal::NotFound => LoginStatus::NotFound,
             Refusal::Taken | Refusal::Enough | Refusal::Exhausted => LoginStatus::OutOfResources,
-            Refusal::Stuck | Refusal::Moved => LoginStatus::ServiceUnavailable,
+            Refusal::Stuck | Refusal::Abandoned | Refusal::Moved => LoginStatus::ServiceUnavailable,
             Refusal::NoSession => LoginStatus::SessionDoesNotExist,
             Refusal::Full => LoginStatus::TooManyConnections,
             Refusal::Other => LoginStatus::CannotInclude,

@@ -48,6 +48,7 @@ impl Shard {
             local: connection.local,
             proof: identity.proof.as_ref().map(Proof::new),
             negotiated: *connection.engine.negotiated(),
+            socket: Some(Arc::downgrade(&connection.socket)),
         }
     }
 

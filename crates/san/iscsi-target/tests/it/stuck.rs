@@ -136,6 +136,19 @@ fn reinstatement_waits_for_the_old_session() {
 }
 
 #[test]
+fn an_abandoned_login_does_not_replace_the_next_one() {
+    let world = World::start(LONG);
+    let mut abandoned = Initiator::begin(world.address, "a", 1);
+    let mut next = world.initiator("a");
+    abandoned.abandon_login();
+    abandoned.wait_until_closed();
+    // The control plane gets this login after the abandoned one.
+    let _other = world.initiator("b");
+    assert_eq!(next.run(read10(0, 1), None, 512).status, 0);
+    assert_eq!(world.service.sessions().len(), 2);
+}
+
+#[test]
 fn reinstatement_of_a_stuck_session_is_refused() {
     let world = World::start(SHORT);
     let mut old = world.initiator("a");

@@ -6,7 +6,7 @@
 )]
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -320,6 +320,14 @@ impl Initiator {
         while self.stream.peek(&mut [0]).is_err() {
             assert!(Instant::now() < until, "no answer within {HANG:?}");
         }
+    }
+
+    /// Sends the last request of a login and closes the connection, in one TCP segment.
+    pub(crate) fn abandon_login(&mut self) {
+        self.wait_for_bytes();
+        rustix::net::sockopt::set_tcp_cork(&self.stream, true).unwrap();
+        self.look();
+        self.stream.shutdown(Shutdown::Write).unwrap();
     }
 
     /// The end of a login; `Err` has what the target said.
