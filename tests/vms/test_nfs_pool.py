@@ -1,5 +1,6 @@
 """A pool on a SAN host's mount of Linux's own NFS server."""
 
+import json
 import re
 from pathlib import Path
 
@@ -78,6 +79,31 @@ def ignores_the_disks_of_another_host(nas, node):
 
 def failing(san, severity="critical"):
     return {check["name"] for check in san.ask("health")["checks"] if check["severity"] == severity}
+
+
+def loss_check(san):
+    (check,) = (it for it in san.ask("health")["checks"] if it["name"] == "pool-lost-writes")
+    return str(check)
+
+
+def stops_at_a_restart_without_confirmed_sync(nas, san, stamp):
+    """The export has `sync`, so the counter survives."""
+    nas.export(ALL_SQUASH)
+    nas.run("sync")
+    san.run(san.line("pool", "set", "main", "--nfs-sync", "false"))
+    san.guest.until(f"test -e {stamp}")
+    until("health asks about the export", lambda: "pool-sync-unconfirmed" in failing(san, "warning"))
+    san.run("busybox killall sanctumd")
+    san.guest.until("! busybox pidof sanctumd", HANG)
+    assert json.loads(san.run(f"cat {stamp}"))["may_reboot"]
+    san.start_again()
+    until("the watch resumes", lambda: not json.loads(san.run(f"cat {stamp}"))["may_reboot"])
+    assert "pool-lost-writes" not in failing(san)
+    nas.power_off()
+    nas.power_on()
+    until("health reports the restart", lambda: "pool-lost-writes" in failing(san))
+    assert "the server has restarted" in loss_check(san)
+    assert "unavailable" in san.run(san.line("pool", "list"))
 
 
 def start_counter(place, san):
@@ -163,7 +189,7 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         until("the guest counts", lambda: look()[0] > 0)
 
         def counter():
-            return nas.run("busybox od -An -tx1 -N8 /mnt/export/pool/.sanctum-counter || true")
+            return nas.run("cat /mnt/export/pool/.sanctum-counters/* | busybox md5sum")
 
         nas.run("sync")
         for _ in range(3):
@@ -183,8 +209,8 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         until("health reports the loss after a restart", lambda: "pool-lost-writes" in failing(san))
         assert look() == [count, boots]
 
-        (check,) = (it for it in san.ask("health")["checks"] if it["name"] == "pool-lost-writes")
-        (record,) = re.findall(r"delete (/\S+)", str(check))
+        assert "returned old data" in loss_check(san)
+        (record,) = re.findall(r"delete (/\S+)", loss_check(san))
         san.run(f"rm {record}")
         # `device-failed` stays for five minutes after a disk's last error.
         until("the pool resumes", lambda: failing(san) <= {"device-failed"})
@@ -193,3 +219,5 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         assert "load the device" not in str(notes), notes
         sanctum(node, "vm", "start", "vm", seconds=HANG)
         until("the guest boots again and counts", lambda: look()[1] > 1 and look()[0] != count)
+
+        stops_at_a_restart_without_confirmed_sync(nas, san, record.replace("lost-writes", "restart-stamp"))

@@ -135,7 +135,8 @@ function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
   const wrongQuota = values.quota.trim() !== "" && !quota && SIZE_HINT;
   const save = () => {
     if (!pool) {
-      const body = { name: name.trim(), [kind]: location.trim(), quota: quota || undefined, repositories };
+      const storage = { [kind]: location.trim(), ...(kind === "path" && values.sync && { nfs_sync: true }) };
+      const body = { name: name.trim(), ...storage, quota: quota || undefined, repositories };
       return once((headers) => client.POST("/api/v1/pools", { body, headers }));
     }
     // The quota is shown rounded, so only changed fields are sent.
@@ -176,7 +177,7 @@ function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
         wrong={wrongQuota}
         help="Limits the total size of the disks plus the data in their snapshots."
       />
-      {typeof pool?.nfs_sync === "boolean" && <CheckField {...NFS_SYNC} {...bind("sync")} />}
+      {(pool ? typeof pool.nfs_sync === "boolean" : kind === "path") && <CheckField {...NFS_SYNC} {...bind("sync")} />}
       {known.length > 0 && (
         <ChecksField label="Backup repositories that the cluster may use" {...bind("repositories")} names={known} />
       )}

@@ -168,6 +168,18 @@ fn raise_descriptor_limit() {
     }
 }
 
+/// Stops the data path, and beside it everything else that takes less time.
+async fn stop_services(app: &App) -> Result<(), Problem> {
+    let others = async {
+        if let Ok(branched) = app.branch_cache() {
+            branched.stop().await;
+        }
+        monitoring::history::close(&app.usage).await;
+    };
+    let data_path = app.stop(StopBounds::default());
+    tokio::join!(data_path, others, san_ops::allow_reboot(app)).0
+}
+
 /// Serves; an error may be what had not ended at the stop.
 async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Problem> {
     raise_descriptor_limit();
@@ -226,12 +238,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     if timeout(limits::LEAVE_TIME_MAX, left).await.is_err() {
         tracing::warn!("timed out waiting for the cluster database to close");
     }
-    let (stopped, ()) = tokio::join!(app.stop(StopBounds::default()), async {
-        if let Ok(branched) = app.branch_cache() {
-            branched.stop().await;
-        }
-        monitoring::history::close(&app.usage).await;
-    });
+    let stopped = stop_services(&app).await;
     // The last of it removes the socket, which lies on a disk, too.
     let gone = boxed::spawn_blocking(move || drop(app));
     if timeout(limits::LEAVE_TIME_MAX, gone).await.is_err() {

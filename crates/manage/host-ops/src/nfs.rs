@@ -1,5 +1,6 @@
-//! Decides whether an NFS mount is safe for the disks of VMs.
+//! Decides whether an NFS mount is safe for the disks of VMs, and notices restarts of its server.
 
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -11,8 +12,14 @@ pub const SQUASH_ADVICE: &str = "if the export squashes root or other users, hav
 
 const RECOVER_LOST_LOCKS: &str = "/sys/module/nfs/parameters/recover_lost_locks";
 
-/// Returns whether a directory, which need not exist yet, is on NFS. Blocks while the server is down.
-pub fn check(directory: &Path) -> Result<bool> {
+/// The point and the options of a mount, as `/proc` prints them.
+type Mount = (String, String);
+
+fn read_proc(path: &str) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
+}
+
+fn nfs_mount_of(directory: &Path) -> io::Result<Option<Mount>> {
     // Only the first triggers an automount, and only the second needs no access to the directory.
     let stat = |path: &Path| path.join(".").metadata().or_else(|_| path.metadata()).ok();
     let existing = directory.ancestors().find_map(stat);
@@ -22,13 +29,38 @@ pub fn check(directory: &Path) -> Result<bool> {
         rustix::fs::major(device),
         rustix::fs::minor(device)
     );
-    let mounts = std::fs::read("/proc/self/mountinfo").map_err(|error| tasks::internal(&error))?;
-    let mounts = String::from_utf8_lossy(&mounts);
-    let Some(options) = nfs_options(&mounts, &device) else {
+    Ok(nfs_mount(&read_proc("/proc/self/mountinfo")?, &device))
+}
+
+/// The mount point of a directory on NFS, for [`reclaims`]. Blocks while the server is down.
+pub fn mount_point(directory: &Path) -> io::Result<String> {
+    Ok(nfs_mount_of(directory)?.unwrap_or_default().0)
+}
+
+/// A number that rises when the server of a mount has restarted, or has forgotten this client after an outage.
+///
+/// It counts the client's `RECLAIM_COMPLETE` requests (RFC 8881, 18.51), so NFS before 4.1 does not show restarts.
+pub fn reclaims(mount_point: &str) -> io::Result<Option<u64>> {
+    Ok(reclaims_in(
+        &read_proc("/proc/self/mountstats")?,
+        mount_point,
+    ))
+}
+
+fn reclaims_in(statistics: &str, point: &str) -> Option<u64> {
+    let (_, rest) = statistics.rsplit_once(&format!(" mounted on {point} with fstype nfs"))?;
+    let (_, counts) = (rest.split("\ndevice ").next()?).split_once("RECLAIM_COMPLETE:")?;
+    counts.split_whitespace().next()?.parse().ok()
+}
+
+/// Returns whether a directory, which need not exist yet, is on NFS. Blocks while the server is down.
+pub fn check(directory: &Path) -> Result<bool> {
+    let mount = nfs_mount_of(directory).map_err(|error| tasks::internal(&error))?;
+    let Some((_, options)) = mount else {
         return Ok(false);
     };
     let recovers = std::fs::read(RECOVER_LOST_LOCKS).is_ok_and(|it| it.starts_with(b"Y"));
-    hazard(options, recovers).map_or(Ok(true), |(reason, remedy)| {
+    hazard(&options, recovers).map_or(Ok(true), |(reason, remedy)| {
         let shown = directory.display();
         Err(problem!(
             Refused,
@@ -38,13 +70,14 @@ pub fn check(directory: &Path) -> Result<bool> {
     })
 }
 
-fn nfs_options<'a>(mounts: &'a str, device: &str) -> Option<&'a str> {
+fn nfs_mount(mounts: &str, device: &str) -> Option<Mount> {
     let line = mounts
         .lines()
         .find(|line| line.split(' ').nth(2) == Some(device))?;
     let mut fields = line.split_once(" - ")?.1.split(' ');
     let is_nfs = matches!(fields.next(), Some("nfs" | "nfs4"));
-    fields.nth(1).filter(|_| is_nfs)
+    let (point, options) = (line.split(' ').nth(4)?, fields.nth(1)?);
+    is_nfs.then(|| (point.to_owned(), options.to_owned()))
 }
 
 /// The reason and the remedy.
@@ -75,11 +108,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_mount_has_only_its_own_reclaims() {
+        let statistics = "device systemd-1 mounted on /a with fstype autofs\n\
+                          device old:/v3 mounted on /old with fstype nfs statvers=1.1\n\t       WRITE: 9 9 0\n\
+                          device nas:/a mounted on /a with fstype nfs4 statvers=1.1\n\tRECLAIM_COMPLETE: 2 3 0\n\
+                          device nas:/b mounted on /a/b with fstype nfs4 statvers=1.1\n\tRECLAIM_COMPLETE: 7 7 0\n";
+        let found = ["/a", "/a/b", "/old", "/none"].map(|point| reclaims_in(statistics, point));
+        assert_eq!(found, [Some(2), Some(7), None, None]);
+    }
+
+    #[test]
     fn only_hard_mounts_with_sessions_are_safe() {
         let mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw,soft\n\
                       40 22 0:50 / /srv/a\\040b rw,relatime shared:7 - nfs4 nas:/vms rw,vers=4.2,hard,local_lock=none\n";
-        assert_eq!(nfs_options(mounts, "8:1"), None);
-        let safe = nfs_options(mounts, "0:50").unwrap();
+        assert_eq!(nfs_mount(mounts, "8:1"), None);
+        let (point, safe) = &nfs_mount(mounts, "0:50").unwrap();
+        assert_eq!(point, "/srv/a\\040b");
         assert_eq!(hazard(safe, false), None);
         assert!(hazard(safe, true).unwrap().0.contains("recover_lost_locks"));
         for (good, bad) in [

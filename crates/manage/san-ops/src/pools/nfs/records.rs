@@ -1,0 +1,269 @@
+//! Detects that an NFS server may have lost writes that it acknowledged.
+//!
+//! A client cannot see that an export is `async`. The monitor therefore keeps raising a counter in the pool's
+//! directory, and then copies it to the data directory. If the server returns less than that copy, it has lost writes.
+//! The copy also shows that the directory belongs to this SAN, and not to one that is off.
+//!
+//! A surviving counter does not prove that the disks' writes survived. So unless an administrator has confirmed `sync`,
+//! a restart of the server counts as a loss. A crash of this host does too, because it hides such a restart.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::OFlags;
+use serde::{Deserialize, Serialize};
+
+pub(super) const COUNTERS: &str = ".sanctum-counters";
+/// Linux writes a file back 30 s after its first change. The counter rotates through files for longer than that, so
+/// that its latest value never joins an older change that is about to be written.
+const COUNTER_FILES: u64 = 16;
+const OLD_COUNTER: &str = "the server returned old data: it restarted with an `async` export or a volatile cache, or its volume was rolled back";
+const SERVER_RESTART: &str =
+    "the server has restarted, and no administrator had confirmed that the export has `sync`";
+const HOST_RESTART: &str = "this host has restarted after a crash, a power loss or an outage of the server, and no administrator had confirmed that the export has `sync`";
+
+/// Whether restarts count as losses.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Watch {
+    Off,
+    On,
+    /// The service is stopping, so the next reboot of this host is no crash.
+    UntilReboot,
+}
+
+/// What a restart of this host or of the server changes.
+#[derive(Deserialize, Eq, PartialEq, Serialize)]
+struct Stamp {
+    boot: String,
+    mount_point: String,
+    reclaims: Option<u64>,
+    may_reboot: bool,
+}
+
+/// The files of a pool in the data directory.
+pub(crate) struct Records {
+    counter: PathBuf,
+    /// Exists while restarts are watched.
+    stamp: PathBuf,
+    /// Stops the pool, and holds the cause.
+    pub(super) loss: PathBuf,
+    /// Suspends the expiry of the pool's snapshots.
+    pub(super) hold: PathBuf,
+}
+
+impl Records {
+    pub(crate) fn new(data_dir: &Path, pool_id: &str) -> Self {
+        Self {
+            counter: data_dir.join(format!("pool-{pool_id}.counter")),
+            stamp: data_dir.join(format!("pool-{pool_id}.restart-stamp")),
+            loss: data_dir.join(format!("pool-{pool_id}.lost-writes")),
+            hold: crate::snapshots::hold_file(data_dir, pool_id),
+        }
+    }
+
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.counter.exists()
+    }
+
+    pub(crate) fn claim(&self) -> io::Result<()> {
+        create(&self.counter)
+    }
+
+    pub(super) fn is_watched(&self) -> bool {
+        self.stamp.exists()
+    }
+
+    /// Raises the counter and renews the stamp. Blocks while the server is down.
+    pub(super) fn update(&self, directory: &Path, watch: Watch) -> io::Result<()> {
+        let local = open(&self.counter, OFlags::empty())?;
+        match local.try_lock() {
+            Err(TryLockError::WouldBlock) if watch == Watch::UntilReboot => local.lock()?,
+            Err(TryLockError::WouldBlock) => return Ok(()),
+            locked => locked?,
+        }
+        // A full export must not keep its restarts from being watched.
+        let counted = self.count(directory, &local);
+        self.check_restart()?;
+        if watch == Watch::Off || self.loss.exists() {
+            remove(&self.stamp)?;
+            return counted;
+        }
+        let mount_point = host_ops::nfs::mount_point(directory)?;
+        let stamp = Stamp {
+            boot: boot_id()?,
+            reclaims: host_ops::nfs::reclaims(&mount_point)?,
+            mount_point,
+            may_reboot: watch == Watch::UntilReboot && counted.is_ok(),
+        };
+        if self.read_stamp()?.as_ref() != Some(&stamp) {
+            replace(&self.stamp, &serde_json::to_vec(&stamp)?)?;
+        }
+        counted
+    }
+
+    /// Records a loss after a watched restart. Does not wait for the server.
+    pub(super) fn check_restart(&self) -> io::Result<()> {
+        let Some(stamp) = self.read_stamp()? else {
+            return Ok(());
+        };
+        let cause = if stamp.boot == boot_id()? {
+            let reclaims = host_ops::nfs::reclaims(&stamp.mount_point)?;
+            if reclaims.is_none() || reclaims == stamp.reclaims {
+                return Ok(());
+            }
+            Some(SERVER_RESTART)
+        } else {
+            (!stamp.may_reboot).then_some(HOST_RESTART)
+        };
+        if let Some(cause) = cause.filter(|_| !self.loss.exists()) {
+            self.record_loss(cause)?;
+        }
+        remove(&self.stamp)
+    }
+
+    fn read_stamp(&self) -> io::Result<Option<Stamp>> {
+        match std::fs::read(&self.stamp) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+        }
+    }
+
+    fn record_loss(&self, cause: &str) -> io::Result<()> {
+        // The empty file stops the pool even if the data directory is full.
+        create(&self.loss)?;
+        replace(&self.loss, cause.as_bytes())
+    }
+
+    fn count(&self, directory: &Path, local: &File) -> io::Result<()> {
+        let counters = directory.join(COUNTERS);
+        std::fs::create_dir(&counters).or_else(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => Ok(()),
+            _ => Err(error),
+        })?;
+        // The client's cache would hide a loss.
+        let file_of = |value: u64| {
+            let name = (value % COUNTER_FILES).to_string();
+            open(&counters.join(name), OFlags::DIRECT)
+        };
+        let acknowledged = read(local)?;
+        let stored = read(&file_of(acknowledged)?)?;
+        if stored < acknowledged {
+            self.record_loss(OLD_COUNTER)?;
+        }
+        let next = stored.max(acknowledged).saturating_add(1);
+        let (remote, next) = (file_of(next)?, Block::of(next));
+        [&remote, local].iter().try_for_each(|file| {
+            file.write_all_at(&next.0, 0)?;
+            file.sync_data()
+        })
+    }
+}
+
+#[repr(align(4096))]
+struct Block([u8; 4096]);
+
+impl Block {
+    fn of(number: u64) -> Self {
+        let mut block = Self([0; _]);
+        block.0[..8].copy_from_slice(&number.to_be_bytes());
+        block
+    }
+}
+
+fn open(path: &Path, flags: OFlags) -> io::Result<File> {
+    let flags = (flags | OFlags::NOFOLLOW | OFlags::NONBLOCK).bits();
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(false);
+    options.custom_flags(flags.cast_signed()).open(path)
+}
+
+pub(super) fn create(path: &Path) -> io::Result<()> {
+    open(path, OFlags::empty())?.sync_all()?;
+    sync_parent(path)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let writer = atomic_file::AtomicFile::new(path).unique_temporary();
+    writer.write(content).map_err(io::Error::other)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_parent(path)),
+    }
+}
+
+fn boot_id() -> io::Result<String> {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
+}
+
+/// An empty file holds 0.
+fn read(file: &File) -> io::Result<u64> {
+    let mut block = Block::of(0);
+    file.read_at(&mut block.0, 0)?;
+    Ok(u64::from_be_bytes(std::array::from_fn(|at| block.0[at])))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn take_loss(records: &Records) -> Option<String> {
+        let cause = std::fs::read_to_string(&records.loss).ok()?;
+        std::fs::remove_file(&records.loss).unwrap();
+        Some(cause)
+    }
+
+    #[test]
+    fn an_older_or_missing_counter_is_a_loss_once() {
+        let place = tempfile::tempdir().unwrap();
+        let (directory, counters) = (place.path(), place.path().join(COUNTERS));
+        let records = Records::new(directory, "1");
+        let is_lost = || {
+            records.update(directory, Watch::Off).unwrap();
+            take_loss(&records).is_some()
+        };
+        assert!(!records.is_claimed() && !is_lost() && records.is_claimed());
+        let older = std::fs::read(counters.join("1")).unwrap();
+        assert!((0..COUNTER_FILES).all(|_| !is_lost()));
+        std::fs::write(counters.join("1"), &older).unwrap();
+        assert!(is_lost() && !is_lost());
+        std::fs::remove_dir_all(&counters).unwrap();
+        assert!(is_lost() && !is_lost());
+        // The SAN was restored from a backup.
+        let older = std::fs::read(&records.counter).unwrap();
+        assert!((0..=COUNTER_FILES).all(|_| !is_lost()));
+        std::fs::write(&records.counter, &older).unwrap();
+        assert!(!is_lost() && !is_lost());
+    }
+
+    #[test]
+    fn a_reboot_is_a_loss_only_if_it_was_watched_and_the_service_did_not_stop() {
+        let place = tempfile::tempdir().unwrap();
+        let records = Records::new(place.path(), "1");
+        let loss_after_reboot = |before, after| {
+            records.update(place.path(), before).unwrap();
+            if let Some(mut stamp) = records.read_stamp().unwrap() {
+                stamp.boot = "an earlier boot".to_owned();
+                replace(&records.stamp, &serde_json::to_vec(&stamp).unwrap()).unwrap();
+            }
+            records.update(place.path(), after).unwrap();
+            take_loss(&records)
+        };
+        // Confirming `sync` afterwards does not excuse it.
+        for after in [Watch::On, Watch::Off] {
+            assert_eq!(loss_after_reboot(Watch::On, after).unwrap(), HOST_RESTART);
+            assert!(!records.is_watched(), "the resumed pool would stop again");
+        }
+        assert_eq!(loss_after_reboot(Watch::UntilReboot, Watch::On), None);
+        assert!(records.is_watched());
+        assert_eq!(loss_after_reboot(Watch::Off, Watch::On), None);
+    }
+}
