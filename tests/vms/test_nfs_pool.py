@@ -102,7 +102,7 @@ def stops_at_a_restart_without_confirmed_sync(nas, san, stamp):
     nas.power_off()
     nas.power_on()
     until("health reports the restart", lambda: "pool-lost-writes" in failing(san))
-    assert "the server has restarted" in loss_check(san)
+    assert "the NFS server has restarted" in loss_check(san)
     assert "unavailable" in san.run(san.line("pool", "list"))
 
 
@@ -209,6 +209,10 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         until("health reports the loss after a restart", lambda: "pool-lost-writes" in failing(san))
         assert look() == [count, boots]
 
+        for name in ("vm", "idle"):
+            sanctum(node, "vm", "stop", name, "--force", seconds=HANG)
+        assert "pool main is stopped" in refused(node, "vm", "start", "vm")
+        sanctum(node, "vm", "stop", "vm", "--force", seconds=HANG)
         assert "returned old data" in loss_check(san)
         (record,) = re.findall(r"delete (/\S+)", loss_check(san))
         san.run(f"rm {record}")

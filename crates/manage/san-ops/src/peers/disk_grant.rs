@@ -373,6 +373,7 @@ pub(crate) fn dismiss(document: &mut Document, cluster: &str, device: &str) {
 /// Gives a LUN a new owner, if the cluster has signed the request.
 #[boxed::future]
 pub async fn advance(ops: &SanOps, signed: Signed) -> Result<()> {
+    crate::pools::nfs::check_lun_not_stopped(ops, &signed.call.lun)?;
     let service = ops.san().clone();
     let done = ops.ask(async move { service.advance(&signed).await });
     let is_gateway = ops.san().config().ceph.is_some();

@@ -96,9 +96,23 @@ pub(crate) fn check_not_stopped(ops: &SanOps, pool: &Pool) -> Result<()> {
     }
     let (name, record) = (&pool.name, Records::new(ops.data_dir().path(), &pool.id));
     Err(problem!(Refused, "pool {name} is stopped, because its NFS server may have lost acknowledged writes").next(format!(
-        "export the directory with `sync`, and confirm that with `sanctum pool set {name} --nfs-sync true`. To resume the pool, delete {} on the SAN. Then check the file systems of its VMs, or restore them",
-        record.loss.display()
+        "export the directory with `sync`, and confirm that with `sanctum pool set {name} --nfs-sync true`. Stop the pool's VMs with `sanctum vm stop --force`. To resume the pool, delete {} on the SAN. Then check the file systems of the VMs, or restore them. The pool's snapshots do not expire until you also remove {}",
+        record.loss.display(),
+        record.hold.display()
     )))
+}
+
+/// Refuses a new owner for a LUN of a stopped pool, so that its VM does not start.
+pub(crate) fn check_lun_not_stopped(ops: &SanOps, lun: &str) -> Result<()> {
+    if ops.pools.stopped.lock().is_empty() {
+        return Ok(());
+    }
+    let (current, devices) = (ops.current()?, ops.san().devices());
+    let device = devices
+        .iter()
+        .find(|it| lun.strip_prefix("naa.") == Some(&it.naa));
+    let pool = device.and_then(|device| current.document.iscsi.pool_of(&device.name));
+    pool.map_or(Ok(()), |pool| check_not_stopped(ops, pool))
 }
 
 /// Tells whether an image of `config` is in a pool whose loss is recorded. The SAN starts before the monitor does. Blocks.

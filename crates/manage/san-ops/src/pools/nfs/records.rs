@@ -19,10 +19,10 @@ pub(super) const COUNTERS: &str = ".sanctum-counters";
 /// Linux writes a file back 30 s after its first change. The counter rotates through files for longer than that, so
 /// that its latest value never joins an older change that is about to be written.
 const COUNTER_FILES: u64 = 16;
-const OLD_COUNTER: &str = "the server returned old data: it restarted with an `async` export or a volatile cache, or its volume was rolled back";
+const OLD_COUNTER: &str = "the NFS server returned old data: it restarted with an `async` export or a volatile cache, or its volume was rolled back";
 const SERVER_RESTART: &str =
-    "the server has restarted, and no administrator had confirmed that the export has `sync`";
-const HOST_RESTART: &str = "this host has restarted after a crash, a power loss or an outage of the server, and no administrator had confirmed that the export has `sync`";
+    "the NFS server has restarted, and no administrator had confirmed that the export has `sync`";
+const HOST_RESTART: &str = "this host has restarted after a crash, a power loss or an outage of the NFS server, and no administrator had confirmed that the export has `sync`";
 
 /// Whether restarts count as losses.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -133,6 +133,9 @@ impl Records {
     fn record_loss(&self, cause: &str) -> io::Result<()> {
         // The empty file stops the pool even if the data directory is full.
         create(&self.loss)?;
+        // The counter would otherwise report the same loss again when the pool resumes.
+        let counter = open(&self.counter, OFlags::TRUNC)?;
+        counter.sync_all()?;
         replace(&self.loss, cause.as_bytes())
     }
 
@@ -215,6 +218,13 @@ fn read(file: &File) -> io::Result<u64> {
 mod tests {
     use super::*;
 
+    fn reboot(records: &Records) {
+        if let Some(mut stamp) = records.read_stamp().unwrap() {
+            stamp.boot = "an earlier boot".to_owned();
+            replace(&records.stamp, &serde_json::to_vec(&stamp).unwrap()).unwrap();
+        }
+    }
+
     fn take_loss(records: &Records) -> Option<String> {
         let cause = std::fs::read_to_string(&records.loss).ok()?;
         std::fs::remove_file(&records.loss).unwrap();
@@ -250,10 +260,7 @@ mod tests {
         let records = Records::new(place.path(), "1");
         let loss_after_reboot = |before, after| {
             records.update(place.path(), before).unwrap();
-            if let Some(mut stamp) = records.read_stamp().unwrap() {
-                stamp.boot = "an earlier boot".to_owned();
-                replace(&records.stamp, &serde_json::to_vec(&stamp).unwrap()).unwrap();
-            }
+            reboot(&records);
             records.update(place.path(), after).unwrap();
             take_loss(&records)
         };
@@ -265,5 +272,18 @@ mod tests {
         assert_eq!(loss_after_reboot(Watch::UntilReboot, Watch::On), None);
         assert!(records.is_watched());
         assert_eq!(loss_after_reboot(Watch::Off, Watch::On), None);
+    }
+
+    #[test]
+    fn a_restart_that_lost_the_counter_is_one_loss() {
+        let place = tempfile::tempdir().unwrap();
+        let records = Records::new(place.path(), "1");
+        records.update(place.path(), Watch::On).unwrap();
+        std::fs::remove_dir_all(place.path().join(COUNTERS)).unwrap();
+        reboot(&records);
+        records.check_restart().unwrap();
+        assert_eq!(take_loss(&records).unwrap(), HOST_RESTART);
+        records.update(place.path(), Watch::On).unwrap();
+        assert_eq!(take_loss(&records), None);
     }
 }
