@@ -69,7 +69,7 @@ pub enum Fence {
     #[error("another host removed this host's registration (registrations preempted)")]
     RegistrationPreempted,
     /// Another host has taken our reservation.
-    #[error("another host took over the reservation (reservations preempted)")]
+    #[error("another host or the target removed the reservation (reservations preempted)")]
     ReservationPreempted,
     /// A command met RESERVATION CONFLICT after its portal had moved to another portal group.
     #[error(
