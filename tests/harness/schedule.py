@@ -134,6 +134,7 @@ ALONE = (
     "cluster/test_validation.py::test_a_good_site_is_green",
     "guest/test_host_disks.py::test_the_kernel_way",
     "guest/test_host_ublk.py::test_the_ublk_way",
+    "manual/test_vms.py::test_long_file_restore",
     "shares/test_branch_unhashed.py::test_long_readers_share_*",
     "vms/test_console.py::test_long_devices_templates_and_clones",
     # It emulates a VM inside an emulated node, which needs a whole processor.

@@ -14,12 +14,13 @@ def output(outputs, text):
 
 @case(seconds=600)
 def test_install(context):
-    packages = build(context, "0.1.0")
+    """`tests/packages/test_repository.py` runs the commands of the apt repository."""
+    packages, repository = build(context, "0.1.0"), pages.commands("install", "An apt repository")
     with sites.site(context.directory) as site:
         san = site.host("san1", installed=False)
         for package in packages:
             package.rename(san.home / package.name)
-        outputs = site.follow(pages.commands("install"))
+        outputs = site.follow(one for one in pages.commands("install") if one not in repository)
         assert "https://127.0.0.1:7260" in output(outputs, "setup")
         assert san.check("ps -o user:20= -C sanctumd").split() == ["sanctum-san"]
         san.check("cd /usr/share/doc/sanctumd && ls san.md reference/cli.md screenshots/dashboard.png")
