@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import time
@@ -10,6 +11,7 @@ from cluster.clustered import ask, status
 from cluster.failovers import AHEAD, address_only, under_load
 from cluster.machine import Machine
 from cluster.site import site
+from harness import wait
 from harness.runner import Context, case, expect, expect_equal
 
 #: The longest address lease with default settings, and a margin, in seconds.
@@ -44,11 +46,18 @@ def test_long_service_stalls_of_2_5_seconds_move_nothing(context: Context) -> No
             _stall(leader if number % 2 else follower)
             notes.goes_on()
             pair.settle()
+            # Otherwise two stalls of one node count as a single long one.
+            wait.until("the addresses are renewed", lambda: _is_renewed(owner) and _is_renewed(other), _ONE_LEASE)
             expect_equal(_placements(owner), roles, "roles")
         expect_equal(len({answer.run for answer in notes.answers()}), 1, "starts of the program")
         events = [event for event in ask(owner, "cluster", "events") if event["at"] / 1000 > begin]
         expect_equal([event["message"] for event in events if event["severity"] != "info"], [], "problems")
         context.note(f"longest pause of the client: {notes.longest_pause(begin).seconds:.2f} s")
+
+
+def _is_renewed(host: Machine) -> bool:
+    links = json.loads(host.run(["ip", "-json", "address"]).stdout)
+    return all(address["valid_life_time"] >= 3 for link in links for address in link["addr_info"])
 
 
 def _placements(host: Machine) -> list[tuple[str, str, int]]:

@@ -33,6 +33,8 @@ pub struct Timing {
 const KERNEL: u64 = 1250;
 /// An address is set within this time after the question, or not at all.
 const SET: u64 = 300;
+/// Time for the votes of an election, the new leader's first commit, and the next renewal.
+const VOTE: u64 = 200;
 
 const fn millis(time: Duration) -> u64 {
     time.as_secs() * 1000 + time.subsec_millis() as u64
@@ -49,7 +51,8 @@ impl Timing {
         };
         let engine = consensus_types::Timing::of(engine);
         let election = millis(engine.silence) + millis(engine.election.1);
-        let address = (election + SET).div_ceil(1000) * 1000;
+        // A voter counts from the leader's last heartbeat, which can follow the last renewal by an interval.
+        let address = (millis(engine.heartbeat) + election + VOTE).div_ceil(1000) * 1000;
         let lease = address + KERNEL + SET;
         Self {
             beat: Duration::from_millis(beat),
@@ -67,6 +70,7 @@ impl Timing {
 mod tests {
     use super::*;
 
+    /// A new owner waits for the lease of a node that may run an older release, so these lifetimes must not change.
     #[test]
     fn addresses_outlast_an_election_and_no_more() {
         let seconds = |sensitivity| Timing::of(sensitivity).address.as_secs();

@@ -83,8 +83,8 @@ impl Timing {
     pub const fn of(sensitivity: Sensitivity) -> Self {
         let heartbeat = match sensitivity {
             Sensitivity::Fast => 200,
-            Sensitivity::Normal => 450,
-            Sensitivity::Wide => 1200,
+            Sensitivity::Normal => 400,
+            Sensitivity::Wide => 1050,
         };
         Self {
             heartbeat: Duration::from_millis(heartbeat),
