@@ -15,6 +15,8 @@ pub struct Timing {
     pub beat: Duration,
     /// A node that no network has heard for so long is lost.
     pub silence: Duration,
+    /// Timeout of a vote request, which needs a round trip and a synced write.
+    pub vote: Duration,
     /// Lifetime that the kernel is given for an address: whole seconds. It outlasts the election of a
     /// new leader, so that the loss of one node takes no address from the others.
     pub address: Duration,
@@ -34,7 +36,7 @@ const KERNEL: u64 = 1250;
 /// An address is set within this time after the question, or not at all.
 const SET: u64 = 300;
 /// Time for the votes of an election, the new leader's first commit, and the next renewal.
-const VOTE: u64 = 200;
+const ELECTION_END: u64 = 200;
 
 const fn millis(time: Duration) -> u64 {
     time.as_secs() * 1000 + time.subsec_millis() as u64
@@ -51,12 +53,13 @@ impl Timing {
         };
         let engine = consensus_types::Timing::of(engine);
         let election = millis(engine.silence) + millis(engine.election.1);
-        // A voter counts from the leader's last heartbeat, which can follow the last renewal by an interval.
-        let address = (millis(engine.heartbeat) + election + VOTE).div_ceil(1000) * 1000;
+        // A voter counts from the leader's last heartbeat, which in an idle cluster follows the last renewal by at most an interval.
+        let address = (millis(engine.heartbeat) + election + ELECTION_END).div_ceil(1000) * 1000;
         let lease = address + KERNEL + SET;
         Self {
             beat: Duration::from_millis(beat),
             silence: Duration::from_millis(silence),
+            vote: engine.election.0,
             address: Duration::from_millis(address),
             set: Duration::from_millis(SET),
             lease: Duration::from_millis(lease),

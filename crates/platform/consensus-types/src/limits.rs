@@ -58,7 +58,7 @@ pub enum Sensitivity {
     Wide,
 }
 
-/// The times of a cluster. All members must have the same.
+/// The times of a cluster. Members with different times, as during an upgrade, are safe, but may elect needlessly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Between two signs of life of a leader.

@@ -353,10 +353,10 @@ const SENSITIVITIES: [(Sensitivity, &str); 3] = [
 ];
 
 /// Whether a cluster with this setting has time for what was measured: several round trips and synced
-/// writes within the silence that ends a node.
+/// writes within the silence that ends a node, and one of each within the timeout of a vote.
 fn fits(sensitivity: Sensitivity, round_trip: Duration, sync: Duration) -> bool {
-    let silence = Timing::of(sensitivity).silence;
-    round_trip * 10 <= silence && sync * 5 <= silence
+    let Timing { silence, vote, .. } = Timing::of(sensitivity);
+    round_trip * 10 <= silence && sync * 5 <= silence && round_trip + sync <= vote
 }
 
 pub(crate) fn timing(evidence: &Evidence) -> Judged {
@@ -417,4 +417,18 @@ pub(crate) fn timing(evidence: &Evidence) -> Judged {
             .mend("reduce the network latency, or move the data directories to faster disks"),
     };
     Ok(vec![seen.show(shown)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_trip_and_a_sync_must_fit_into_a_vote() {
+        let normal = |way, sync| {
+            let (way, sync) = (Duration::from_millis(way), Duration::from_millis(sync));
+            fits(Sensitivity::Normal, way, sync)
+        };
+        assert!(normal(300, 500) && normal(200, 600) && !normal(300, 600));
+    }
 }
