@@ -96,6 +96,8 @@ def stops_at_a_restart_without_confirmed_sync(nas, san, stamp):
     san.run("busybox killall sanctumd")
     san.guest.until("! busybox pidof sanctumd", HANG)
     assert json.loads(san.run(f"cat {stamp}"))["may_reboot"]
+    # The new mount has seen one restart less.
+    san.mount()
     san.start_again()
     until("the watch resumes", lambda: not json.loads(san.run(f"cat {stamp}"))["may_reboot"])
     assert "pool-lost-writes" not in failing(san)

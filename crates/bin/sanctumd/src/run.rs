@@ -176,8 +176,14 @@ async fn stop_services(app: &App) -> Result<(), Problem> {
         }
         monitoring::history::close(&app.usage).await;
     };
-    let data_path = app.stop(StopBounds::default());
-    tokio::join!(data_path, others, san_ops::allow_reboot(app)).0
+    let limit = tokio::time::sleep(limits::STOP_TIME_MAX);
+    let (stopped, ()) = tokio::join!(app.stop(StopBounds::default()), others);
+    // This follows the last write to a pool, and gets the time that is left.
+    tokio::select! {
+        () = san_ops::allow_reboot(app) => {}
+        () = limit => {}
+    }
+    stopped
 }
 
 /// Serves; an error may be what had not ended at the stop.

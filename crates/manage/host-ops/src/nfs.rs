@@ -5,6 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use api::{Result, problem};
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
 
 /// What to do if the SAN cannot write to an export.
 pub const SQUASH_ADVICE: &str = "if the export squashes root or other users, have it map all users to the owner of its \
@@ -32,25 +34,47 @@ fn nfs_mount_of(directory: &Path) -> io::Result<Option<Mount>> {
     Ok(nfs_mount(&read_proc("/proc/self/mountinfo")?, &device))
 }
 
-/// The mount point of a directory on NFS, for [`reclaims`]. Blocks while the server is down.
+/// The mount point of a directory on NFS, for [`Statistics::of`]. Blocks while the server is down.
 pub fn mount_point(directory: &Path) -> io::Result<String> {
     Ok(nfs_mount_of(directory)?.unwrap_or_default().0)
 }
 
-/// A number that rises when the server of a mount has restarted, or has forgotten this client after an outage.
-///
-/// It counts the client's `RECLAIM_COMPLETE` requests (RFC 8881, 18.51), so NFS before 4.1 does not show restarts.
-pub fn reclaims(mount_point: &str) -> io::Result<Option<u64>> {
-    Ok(reclaims_in(
-        &read_proc("/proc/self/mountstats")?,
-        mount_point,
-    ))
+/// The kernel's statistics of an NFS mount.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Statistics {
+    /// When it was mounted, in seconds since the boot.
+    pub mounted_at: u64,
+    /// Rises when the server has restarted, or has forgotten this client after an outage.
+    ///
+    /// It counts the client's `RECLAIM_COMPLETE` requests (RFC 8881, 18.51), so NFS before 4.1 does not show restarts.
+    pub reclaims: u64,
 }
 
-fn reclaims_in(statistics: &str, point: &str) -> Option<u64> {
-    let (_, rest) = statistics.rsplit_once(&format!(" mounted on {point} with fstype nfs"))?;
-    let (_, counts) = (rest.split("\ndevice ").next()?).split_once("RECLAIM_COMPLETE:")?;
-    counts.split_whitespace().next()?.parse().ok()
+impl Statistics {
+    /// `None` if NFS is not mounted there. Does not wait for the server.
+    pub fn of(mount_point: &str) -> io::Result<Option<Self>> {
+        let text = read_proc("/proc/self/mountstats")?;
+        let now = clock_gettime(ClockId::Monotonic).tv_sec.unsigned_abs();
+        Ok(Self::parse(&text, mount_point, now))
+    }
+
+    fn parse(text: &str, point: &str, now: u64) -> Option<Self> {
+        let (_, rest) = text.rsplit_once(&format!(" mounted on {point} with fstype nfs"))?;
+        let section = rest.split("\ndevice ").next()?;
+        let number = |name: &str| {
+            let (_, rest) = section.split_once(name)?;
+            rest.split_whitespace().next()?.parse::<u64>().ok()
+        };
+        Some(Self {
+            mounted_at: now.saturating_sub(number("\tage:")?),
+            reclaims: number("RECLAIM_COMPLETE:").unwrap_or(0),
+        })
+    }
+
+    /// Whether both describe the same mount. The kernel gives its age in whole seconds.
+    pub const fn is_same_mount(&self, other: &Self) -> bool {
+        self.mounted_at.abs_diff(other.mounted_at) <= 5
+    }
 }
 
 /// Returns whether a directory, which need not exist yet, is on NFS. Blocks while the server is down.
@@ -108,13 +132,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mount_has_only_its_own_reclaims() {
+    fn a_mount_has_only_its_own_statistics() {
         let statistics = "device systemd-1 mounted on /a with fstype autofs\n\
-                          device old:/v3 mounted on /old with fstype nfs statvers=1.1\n\t       WRITE: 9 9 0\n\
-                          device nas:/a mounted on /a with fstype nfs4 statvers=1.1\n\tRECLAIM_COMPLETE: 2 3 0\n\
-                          device nas:/b mounted on /a/b with fstype nfs4 statvers=1.1\n\tRECLAIM_COMPLETE: 7 7 0\n";
-        let found = ["/a", "/a/b", "/old", "/none"].map(|point| reclaims_in(statistics, point));
-        assert_eq!(found, [Some(2), Some(7), None, None]);
+                          device old:/v3 mounted on /old with fstype nfs statvers=1.1\n\tage:\t90\n\t       WRITE: 9 9 0\n\
+                          device nas:/a mounted on /a with fstype nfs4 statvers=1.1\n\tage:\t40\n\tRECLAIM_COMPLETE: 2 3 0\n\
+                          device nas:/b mounted on /a/b with fstype nfs4 statvers=1.1\n\tage:\t0\n\tRECLAIM_COMPLETE: 7 7 0\n";
+        let found = ["/a", "/a/b", "/old", "/none"].map(|point| {
+            Statistics::parse(statistics, point, 100).map(|it| (it.mounted_at, it.reclaims))
+        });
+        assert_eq!(found, [Some((60, 2)), Some((100, 7)), Some((10, 0)), None]);
     }
 
     #[test]

@@ -5,13 +5,14 @@
 //! The copy also shows that the directory belongs to this SAN, and not to one that is off.
 //!
 //! A surviving counter does not prove that the disks' writes survived. So unless an administrator has confirmed `sync`,
-//! a restart of the server counts as a loss. A crash of this host does too, because it hides such a restart.
+//! a restart of the server counts as a loss. A crash of this host or a forced remount does too, because it hides such a restart.
 
 use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use host_ops::nfs::Statistics;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
@@ -23,22 +24,23 @@ const OLD_COUNTER: &str = "the NFS server returned old data: it restarted with a
 const SERVER_RESTART: &str =
     "the NFS server has restarted, and no administrator had confirmed that the export has `sync`";
 const HOST_RESTART: &str = "this host has restarted after a crash, a power loss or an outage of the NFS server, and no administrator had confirmed that the export has `sync`";
+const REMOUNT: &str = "the export was mounted again without a clean stop of the SAN, and no administrator had confirmed that it has `sync`";
 
 /// Whether restarts count as losses.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Watch {
     Off,
     On,
-    /// The service is stopping, so the next reboot of this host is no crash.
+    /// The data path has stopped, so the next reboot or remount hides no loss of a running VM.
     UntilReboot,
 }
 
 /// What a restart of this host or of the server changes.
-#[derive(Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Deserialize, Serialize)]
 struct Stamp {
     boot: String,
     mount_point: String,
-    reclaims: Option<u64>,
+    mount: Statistics,
     may_reboot: bool,
 }
 
@@ -85,19 +87,18 @@ impl Records {
         }
         // A full export must not keep its restarts from being watched.
         let counted = self.count(directory, &local);
-        self.check_restart()?;
-        if watch == Watch::Off || self.loss.exists() {
-            remove(&self.stamp)?;
-            return counted;
-        }
+        // A restart after the check must not become part of the new stamp.
         let mount_point = host_ops::nfs::mount_point(directory)?;
         let stamp = Stamp {
             boot: boot_id()?,
-            reclaims: host_ops::nfs::reclaims(&mount_point)?,
+            mount: Statistics::of(&mount_point)?.unwrap_or_default(),
             mount_point,
             may_reboot: watch == Watch::UntilReboot && counted.is_ok(),
         };
-        if self.read_stamp()?.as_ref() != Some(&stamp) {
+        self.check_restart()?;
+        if watch == Watch::Off || self.loss.exists() {
+            remove(&self.stamp)?;
+        } else if (self.read_stamp()?).is_none_or(|old| old.may_reboot != stamp.may_reboot) {
             replace(&self.stamp, &serde_json::to_vec(&stamp)?)?;
         }
         counted
@@ -108,14 +109,11 @@ impl Records {
         let Some(stamp) = self.read_stamp()? else {
             return Ok(());
         };
-        let cause = if stamp.boot == boot_id()? {
-            let reclaims = host_ops::nfs::reclaims(&stamp.mount_point)?;
-            if reclaims.is_none() || reclaims == stamp.reclaims {
-                return Ok(());
-            }
-            Some(SERVER_RESTART)
-        } else {
-            (!stamp.may_reboot).then_some(HOST_RESTART)
+        let cause = match Statistics::of(&stamp.mount_point)? {
+            _ if stamp.boot != boot_id()? => (!stamp.may_reboot).then_some(HOST_RESTART),
+            Some(now) if !now.is_same_mount(&stamp.mount) => (!stamp.may_reboot).then_some(REMOUNT),
+            Some(now) if now.reclaims != stamp.mount.reclaims => Some(SERVER_RESTART),
+            _ => return Ok(()),
         };
         if let Some(cause) = cause.filter(|_| !self.loss.exists()) {
             self.record_loss(cause)?;
@@ -151,7 +149,12 @@ impl Records {
             open(&counters.join(name), OFlags::DIRECT)
         };
         let acknowledged = read(local)?;
-        let stored = read(&file_of(acknowledged)?)?;
+        let stored = match acknowledged {
+            // A new count must exceed the values that an earlier one has left.
+            0 => (0..COUNTER_FILES)
+                .try_fold(0, |most, at| io::Result::Ok(read(&file_of(at)?)?.max(most)))?,
+            _ => read(&file_of(acknowledged)?)?,
+        };
         if stored < acknowledged {
             self.record_loss(OLD_COUNTER)?;
         }
@@ -252,6 +255,16 @@ mod tests {
         assert!((0..=COUNTER_FILES).all(|_| !is_lost()));
         std::fs::write(&records.counter, &older).unwrap();
         assert!(!is_lost() && !is_lost());
+        // After a resume, the files still hold the values of the earlier count.
+        assert!((0..COUNTER_FILES).all(|_| !is_lost()));
+        let values = || (0..COUNTER_FILES).map(|at| counters.join(at.to_string()));
+        let older = Vec::from_iter(values().map(|path| std::fs::read(path).unwrap()));
+        std::fs::write(&records.counter, "").unwrap();
+        assert!(!is_lost());
+        for (path, value) in values().zip(older) {
+            std::fs::write(path, value).unwrap();
+        }
+        assert!(is_lost());
     }
 
     #[test]
