@@ -10,8 +10,6 @@ import time
 import tomllib
 from typing import Any
 
-import pytest
-
 from harness import ports, wait
 from harness.model import MIB
 from harness.runner import Context, case, expect, expect_equal
@@ -103,9 +101,17 @@ def _client_alone(tree: Tree, client: str) -> None:
         expect("SANCTUM_COMPLETE" in tree.place(f"/usr/share/{file}").read_text(), file)
 
 
-@pytest.mark.parametrize("release", ["bookworm", "trixie"])
 @case(seconds=600)
-def test_data_outlives_the_packages(context: Context, release: str) -> None:
+def test_data_outlives_the_packages(context: Context) -> None:
+    _life_cycle(context, "bookworm")
+
+
+@case(seconds=600)
+def test_data_outlives_the_packages_on_debian_13(context: Context) -> None:
+    _life_cycle(context, "trixie")
+
+
+def _life_cycle(context: Context, release: str) -> None:
     """Install, set up, store; upgrade (cut off in the middle), downgrade, remove, install again, purge."""
     needs_root()
     begin = time.monotonic()
