@@ -96,7 +96,7 @@ pub(crate) fn check_not_stopped(ops: &SanOps, pool: &Pool) -> Result<()> {
     }
     let (name, record) = (&pool.name, Records::new(ops.data_dir().path(), &pool.id));
     Err(problem!(Refused, "pool {name} is stopped, because its NFS server may have lost acknowledged writes").next(format!(
-        "export the directory with `sync`, and confirm that with `sanctum pool set {name} --nfs-sync true`. Stop the pool's VMs with `sanctum vm stop --force`. To resume the pool, delete {} on the SAN. Then check the file systems of the VMs, or restore them. The pool's snapshots do not expire until you also remove {}",
+        "export the directory with `sync`, and confirm that with `sanctum pool set {name} --nfs-sync true`. Stop the pool's VMs with `sanctum vm stop VM --force`. To resume the pool, delete {} on the SAN. Then check the file systems of the VMs, or restore them. The pool's snapshots do not expire until you also remove {}",
         record.loss.display(),
         record.hold.display()
     )))
