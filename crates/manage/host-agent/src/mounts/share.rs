@@ -93,7 +93,9 @@ impl Share {
         }
     }
 
-    /// With the automount option, a server that starts later than this host is mounted at its first use.
+    /// With the automount option, a server that starts later than this host is mounted at its first use. `nofail` drops the
+    /// order that keeps a share mounted until the SAN has stopped. Naming the SAN's unit instead of the target would make its
+    /// restart wait for a hung mount.
     pub(super) fn entry(
         &self,
         path: PathBuf,
@@ -115,7 +117,9 @@ impl Share {
             source: self.source.clone(),
             path,
             file_system: file_system.to_owned(),
-            options: format!("{options},nosuid,nodev,noexec,nofail,_netdev,x-systemd.automount"),
+            options: format!(
+                "{options},nosuid,nodev,noexec,nofail,_netdev,x-systemd.automount,x-systemd.before=remote-fs.target"
+            ),
         }
     }
 }

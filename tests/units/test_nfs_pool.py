@@ -1,0 +1,66 @@
+"""The packaged SAN notices the restarts that endanger a pool on NFS without confirmed `sync`."""
+
+import json
+import re
+
+from harness import wait
+from harness.runner import case
+from packages.build import build
+from packages.tree import fresh, needs_root
+from units.machine import furnish, installed
+from units.test_host_setup import SLOW, run, started
+
+STAMP = "/var/lib/sanctum/san/pool-*.restart-stamp"
+SOCKET = "--socket /run/sanctum/san/api.sock"
+
+
+def pool_checks(guest):
+    checks = json.loads(guest.run(f"sanctum {SOCKET} health --json", SLOW).output)["checks"]
+    return {check["name"]: str(check) for check in checks if check["name"].startswith("pool-")}
+
+
+def is_watched(guest):
+    """Waits until the SAN has passed its check for restarts."""
+    guest.until(f"grep '\"may_reboot\":false' {STAMP} && grep $(cat /proc/sys/kernel/random/boot_id) {STAMP}", SLOW)
+    assert not {"pool-lost-writes", "pool-unsafe"} & set(pool_checks(guest))
+
+
+def stops_and_resumes(guest, cause):
+    check = wait.until("the pool stops", lambda: pool_checks(guest).get("pool-lost-writes"), SLOW, step=1)
+    assert cause in check
+    (record,) = re.findall(r"delete (/\S+)", check)
+    run(guest, f"rm {record} && sync")
+    wait.until("the pool resumes", lambda: "pool-lost-writes" not in pool_checks(guest), SLOW, step=1)
+    is_watched(guest)
+
+
+@case(seconds=2400)
+def test_only_a_clean_reboot_keeps_the_pool_running(context):
+    """The guest is its own NFS server."""
+    needs_root()
+    with fresh(context) as tree:
+        tree.apt("install", *tree.take(build(context, "0.1.0")), "udev", "dbus", "nfs-kernel-server")
+        furnish(tree)
+        tree.place("/etc/nfs.conf").write_text("[nfsd]\nlease-time=15\ngrace-time=15\n")
+        # A NAS outlasts this host's shutdown.
+        tree.place("/etc/systemd/system/nfs-server.service.d").mkdir()
+        tree.place("/etc/systemd/system/nfs-server.service.d/order.conf").write_text("[Unit]\nBefore=remote-fs-pre.target\nWants=remote-fs-pre.target\n")
+        with installed(context, tree, ["autofs4", "nfsd", "nfsv4"]) as boot:
+            guest = boot()
+            run(guest, "useradd anna && install -d -o anna /srv/nfs")
+            run(guest, 'echo "/srv/nfs 127.0.0.1(rw,sync,all_squash,anonuid=$(id -u anna),no_subtree_check)" >/etc/exports')
+            run(guest, "systemctl restart nfs-server && sanctum site prepare --san --listen 10.0.2.15 && sanctum site create office")
+            run(guest, "sanctum site add-pool nas --share 127.0.0.1:/srv/nfs --nfs-sync && sanctum cluster disk create data --size 8M")
+            run(guest, f"sanctum {SOCKET} pool set nas --nfs-sync false")
+            is_watched(guest)
+
+            run(guest, "systemctl restart nfs-server")
+            stops_and_resumes(guest, "the NFS server has restarted")
+
+            guest.send("systemctl poweroff")
+            guest.process.wait(SLOW)
+            guest = started(boot())
+            is_watched(guest)
+
+            guest = started(boot())
+            stops_and_resumes(guest, "this host has restarted")
