@@ -41,13 +41,16 @@ def test_long_service_stalls_of_2_5_seconds_move_nothing(context: Context) -> No
     with under_load(context, "normal") as (pair, notes):
         owner, other = pair.settle()
         roles, begin = _placements(owner), time.time()
+        stalled: Machine | None = None
         for number in range(int(os.environ.get("SANCTUM_STALLS", "4"))):
             leader, follower = (owner, other) if status(owner)["leader"] == owner.label else (other, owner)
-            _stall(leader if number % 2 else follower)
+            previous, stalled = stalled, leader if number % 2 else follower
+            if stalled is previous:
+                # Otherwise the two stalls count as a single long one.
+                wait.until("the addresses are renewed", lambda: _is_renewed(owner) and _is_renewed(other), _ONE_LEASE)
+            _stall(stalled)
             notes.goes_on()
             pair.settle()
-            # Otherwise two stalls of one node count as a single long one.
-            wait.until("the addresses are renewed", lambda: _is_renewed(owner) and _is_renewed(other), _ONE_LEASE)
             expect_equal(_placements(owner), roles, "roles")
         expect_equal(len({answer.run for answer in notes.answers()}), 1, "starts of the program")
         events = [event for event in ask(owner, "cluster", "events") if event["at"] / 1000 > begin]
