@@ -447,7 +447,7 @@ def test_a_vm_changes_and_keeps_its_disks(site, home):  # noqa: F811
     modules.converge("site", name="office", addresses=["10.0.1.100/24"])
     assert "cannot be changed" in modules.refusal("site", name="other")
     assert "cannot create pool" in modules.refusal("pool", name="main", path="/srv/home/collections")
-    modules.converge("pool", name="main", path="/srv/pool/")
+    modules.converge("pool", name="main", path="/srv/pool/", nfs_sync=True)
     assert "cannot be changed" in modules.refusal("pool", name="main", path="/srv/other")
     assert "site_host" in modules.refusal("lun", api_socket="/run/sanctum/node/api.sock", name="a", state="absent")
 

@@ -23,6 +23,9 @@ options:
   host:
     description: Host that stores the pool. The default is the first SAN that is not a node, otherwise the node itself.
     type: str
+  nfs_sync:
+    description: Confirms that the NFS export has the option C(sync), which a client cannot check. Required to create a pool on NFS.
+    type: bool
 """
 
 EXAMPLES = """
@@ -56,11 +59,11 @@ class Pool(Resource):
         return self.pick("name", "host") | ({} if path is None else {"path": normpath(path)})
 
     def create(self, wanted: State) -> None:
-        self.api.change("POST", ["site", "pools"], wanted)
+        self.api.change("POST", ["site", "pools"], wanted | self.pick("nfs_sync"))
 
 
 def main() -> None:
-    run(Pool, ansible_module(NAME | {"path": {"type": "str"}, "host": {"type": "str"}}))
+    run(Pool, ansible_module(NAME | {"path": {"type": "str"}, "host": {"type": "str"}, "nfs_sync": {"type": "bool"}}))
 
 
 if __name__ == "__main__":
