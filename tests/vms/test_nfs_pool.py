@@ -16,7 +16,7 @@ from vms.nfs import ALL_SQUASH, ASYNC, ROOT_SQUASH, nas_and_san
 from vms.site import pool_disks, refused
 
 HANG = 180
-CREATE = ("pool", "create", "main", "--path", "/mnt/pool")
+CREATE = ("pool", "create", "main", "--path", "/mnt/pool", "--nfs-sync")
 
 
 def until(what, condition):
@@ -24,8 +24,8 @@ def until(what, condition):
 
 
 def refuses_unsafe_mounts(nas, san):
-    def refusal():
-        return san.run(f"! {san.line(*CREATE)}")
+    def refusal(create=CREATE):
+        return san.run(f"! {san.line(*create)}")
 
     for options, reason in (("vers=4.2,soft", "`soft`"), ("vers=4.0", "`vers=4.0`")):
         san.mount(options)
@@ -39,6 +39,7 @@ def refuses_unsafe_mounts(nas, san):
     san.run(f"echo 1 >{parameter}")
     assert "recover_lost_locks" in refusal()
     san.run(f"echo 0 >{parameter}")
+    assert "--nfs-sync" in refusal(CREATE[:-1])
     assert (nas.run("ls -A /mnt/export").strip(), san.ask("pool", "list")) == ("", [])
 
 
@@ -47,7 +48,7 @@ def refuses_the_directory_of_another_san(nas, san):
     image = f"/mnt/export/other/{'1' * 32}.img"
     nas.run(f"mkdir /mnt/export/other && echo {'2' * 16} >/mnt/export/other/.sanctum-pool && echo data >{image}")
     nas.run("busybox chown -R 1000 /mnt/export/other")
-    create = san.line("pool", "create", "other", "--path", "/mnt/other")
+    create = san.line("pool", "create", "other", "--path", "/mnt/other", "--nfs-sync")
     assert "belongs to a pool of another SAN" in san.run(f"! {create}")
     san.run("rm /mnt/other/.sanctum-pool")
     # The second time, the directory is the SAN's own.
@@ -108,6 +109,17 @@ def stops_at_a_restart_without_confirmed_sync(nas, san, stamp):
     assert "unavailable" in san.run(san.line("pool", "list"))
 
 
+def stops_at_a_forced_remount(san, record, stamp):
+    san.run(f"rm {record}")
+    san.guest.until(f"test -e {stamp}", HANG)
+    san.run("busybox killall -9 sanctumd")
+    san.guest.until("! busybox pidof sanctumd", HANG)
+    san.mount()
+    san.start_again()
+    until("health reports the remount", lambda: "pool-lost-writes" in failing(san))
+    assert "mounted again" in loss_check(san)
+
+
 def start_counter(place, san):
     """Returns a node."""
     place.start_nodes()
@@ -134,7 +146,9 @@ def test_a_vm_migrates_and_outlasts_the_server(context):
         refuses_unsafe_mounts(nas, san)
         refuses_the_directory_of_another_san(nas, san)
         deletes_an_image(nas, san)
-        assert "--nfs-sync true" in san.run(san.line(*CREATE))
+        assert "warning" not in san.run(san.line(*CREATE))
+        # An upgraded pool has no confirmation.
+        assert "--nfs-sync true" in san.run(san.line("pool", "set", "main", "--nfs-sync", "false"))
         until("health asks about the export", lambda: "pool-sync-unconfirmed" in failing(san, "warning"))
         assert "warning" not in san.run(san.line("pool", "set", "main", "--nfs-sync", "true"))
         until("the export is confirmed", lambda: "pool-sync-unconfirmed" not in failing(san, "warning"))
@@ -181,7 +195,7 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
     with site(context, bridge=BRIDGE) as place, nas_and_san(context, place) as (nas, san), told(context, place):
         nas.export(ALL_SQUASH | ASYNC)
         san.mount()
-        san.run(san.line(*CREATE, "--nfs-sync"))
+        san.run(san.line(*CREATE))
         node = start_counter(place, san)
         look = read_counter(nas, node)
         sanctum(node, "vm", "create", "idle", "--disk=8M", "--cpus=1", "--memory=32M", f"--nic={BRIDGE}", seconds=HANG)
@@ -226,4 +240,6 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         sanctum(node, "vm", "start", "vm", seconds=HANG)
         until("the guest boots again and counts", lambda: look()[1] > 1 and look()[0] != count)
 
-        stops_at_a_restart_without_confirmed_sync(nas, san, record.replace("lost-writes", "restart-stamp"))
+        stamp = record.replace("lost-writes", "restart-stamp")
+        stops_at_a_restart_without_confirmed_sync(nas, san, stamp)
+        stops_at_a_forced_remount(san, record, stamp)

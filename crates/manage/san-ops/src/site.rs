@@ -45,9 +45,12 @@ pub async fn create_pool(ops: SanOps, cluster: String, new: SitePool) -> Result<
     {
         return Ok(());
     }
-    if !nfs_sync {
-        pools::nfs::refuse_unconfirmed(&ops, path.clone()).await?;
-    }
+    // Claiming the directory already writes to it.
+    let (directory, check) = (path.clone(), move |it: &Path| {
+        pools::nfs::check_new(it, nfs_sync)
+    });
+    ops.look(move |admin| admin.paths().look(&directory, check)?)
+        .await?;
     let mut repositories = Vec::from_iter(
         pools_of(&ops, &cluster)?
             .into_iter()

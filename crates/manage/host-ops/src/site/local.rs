@@ -132,13 +132,11 @@ pub async fn give_directory(ops: &HostOps, path: PathBuf) -> Result<()> {
 }
 
 fn give(path: &Path, owner: (u32, u32)) -> Result<()> {
-    let is_nfs = crate::nfs::check(path)?;
-    let given = doctor::ownership::give_directory(path, owner);
-    // An NFS server that maps all users to one refuses this, but may let the SAN write.
-    if is_nfs {
+    // On NFS, the SAN claims the directory itself, after it has accepted the export.
+    if crate::nfs::check(path)? {
         return Ok(());
     }
-    given.map_err(|error| {
+    doctor::ownership::give_directory(path, owner).map_err(|error| {
         problem!(Refused, "cannot use {} for a pool: {error}", path.display())
             .next("choose a new or empty directory, such as /srv/pool")
     })

@@ -4,7 +4,7 @@ mod records;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
@@ -45,22 +45,13 @@ async fn inspect(ops: &SanOps, pool: &Pool, watch: Watch) -> Option<Problem> {
     inspected.await.ok()?
 }
 
-const fn is_unconfirmed(pool: &Pool) -> bool {
-    !pool.nfs_sync && !pool.volumes.is_empty()
-}
-
 /// Lets this host reboot without stopping the pools whose NFS server still responds. Takes at most 20 s.
 #[boxed::future]
 pub async fn allow_reboot(ops: &SanOps) {
     let Ok(current) = ops.current() else { return };
     let mut pools = boxed::JoinSet::new();
-    for pool in current
-        .document
-        .iscsi
-        .pools
-        .iter()
-        .filter(|it| is_unconfirmed(it))
-    {
+    // A pool that was just confirmed may still be watched.
+    for pool in &current.document.iscsi.pools {
         let (ops, pool) = (ops.clone(), pool.clone());
         pools.spawn(async move { drop(inspect(&ops, &pool, Watch::UntilReboot).await) });
     }
@@ -69,9 +60,9 @@ pub async fn allow_reboot(ops: &SanOps) {
 
 /// Raises the counter of a pool on NFS, and checks the mount, whose options can change after the pool's creation.
 pub(super) async fn unsafe_mount(ops: &SanOps, pool: &Pool) -> Option<HealthCheck> {
-    let watch = match is_unconfirmed(pool) {
-        true => Watch::On,
-        false => Watch::Off,
+    let watch = match pool.nfs_sync || pool.volumes.is_empty() {
+        true => Watch::Off,
+        false => Watch::On,
     };
     let (problem, name) = (inspect(ops, pool, watch).await?, &pool.name);
     let message = format!("pool {name} on NFS is not protected against data loss");
@@ -79,14 +70,14 @@ pub(super) async fn unsafe_mount(ops: &SanOps, pool: &Pool) -> Option<HealthChec
     Some(check.cause(&problem.what).remedy(&problem.next_step))
 }
 
-/// Refuses a directory on NFS, for a user who has not confirmed `sync`.
-pub(crate) async fn refuse_unconfirmed(ops: &SanOps, directory: PathBuf) -> Result<()> {
-    let is_nfs = ops.look(move |admin| admin.paths().look(&directory, host_ops::nfs::check)?);
-    if is_nfs.await? {
-        return Err(problem!(Refused, "the directory is on NFS: {ASYNC_RISK}")
-            .next("set the export option `sync` on the NAS, and confirm that with `sanctum site add-pool --nfs-sync`"));
+/// Refuses a new pool on unsafe or unconfirmed NFS. Returns whether the directory is on NFS. Blocks while the server is down.
+pub(crate) fn check_new(directory: &Path, nfs_sync: bool) -> Result<bool> {
+    let is_nfs = host_ops::nfs::check(directory)?;
+    if is_nfs && !nfs_sync {
+        return Err(problem!(Refused, "{} is on NFS: {ASYNC_RISK}", directory.display())
+            .next("set the export option `sync` on the NAS, and confirm that with `--nfs-sync` of `sanctum site add-pool` or `sanctum pool create`"));
     }
-    Ok(())
+    Ok(is_nfs)
 }
 
 /// Refuses to use a pool while its loss is recorded.

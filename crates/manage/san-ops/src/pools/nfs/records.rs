@@ -95,6 +95,13 @@ impl Records {
             mount_point,
             may_reboot: watch == Watch::UntilReboot && counted.is_ok(),
         };
+        // The stamp may name another mount of the same export, which has been unmounted since.
+        if let Some(mut old) = self.read_stamp()?
+            && old.mount_point != stamp.mount_point
+        {
+            old.mount_point.clone_from(&stamp.mount_point);
+            replace(&self.stamp, &serde_json::to_vec(&old)?)?;
+        }
         self.check_restart()?;
         if watch == Watch::Off || self.loss.exists() {
             remove(&self.stamp)?;
@@ -285,6 +292,19 @@ mod tests {
         assert_eq!(loss_after_reboot(Watch::UntilReboot, Watch::On), None);
         assert!(records.is_watched());
         assert_eq!(loss_after_reboot(Watch::Off, Watch::On), None);
+    }
+
+    #[test]
+    fn the_stamp_follows_the_mount_point() {
+        let place = tempfile::tempdir().unwrap();
+        let records = Records::new(place.path(), "1");
+        records.update(place.path(), Watch::On).unwrap();
+        let mut stamp = records.read_stamp().unwrap().unwrap();
+        let point = std::mem::replace(&mut stamp.mount_point, "/unmounted".to_owned());
+        replace(&records.stamp, &serde_json::to_vec(&stamp).unwrap()).unwrap();
+        records.update(place.path(), Watch::On).unwrap();
+        assert_eq!(records.read_stamp().unwrap().unwrap().mount_point, point);
+        assert_eq!(take_loss(&records), None);
     }
 
     #[test]
