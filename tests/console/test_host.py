@@ -36,12 +36,17 @@ def test_settings_and_events(context: Context) -> None:
         document.fill(before.replace('name = "portal0"', 'name = "first"'))
         window.press("Preview changes")
         window.sees('+name = "first"')
+        # The page learns of the new revision late.
+        window.page.route("**/api/v1/settings", lambda _: None)
         window.press("Apply")
         window.named("Preview changes").wait_for()
         expect("first" in there.here("portal", "list"), "it is in force")
         document.fill(f"nonsense = 1\n{before}")
         window.press("Preview changes")
         window.sees("nonsense", within=".pf-v6-c-alert")
+        window.press("Discard changes")
+        expect('name = "first"' in document.input_value(), "discarding keeps the applied revision")
+        window.page.unroute("**/api/v1/settings")
 
         _two_at_once(window, there)
 
@@ -90,7 +95,6 @@ def _restore_with_secrets(window: Window, there: Site) -> None:
 def _two_at_once(window: Window, there: Site) -> None:
     """What somebody else has put into force is not written over by who began before."""
     document = window.page.get_by_label("Settings document")
-    window.press("Discard changes")
     mine = document.input_value() + "# mine\n"
     document.fill(mine)
     there.here("device", "create", "ram", "theirs", "--size", "16M")

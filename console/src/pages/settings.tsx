@@ -93,8 +93,13 @@ function Editor({ settings }: { settings: Schemas["SettingsShown"] }) {
   const touched = text !== opened.text;
   const stale = settings.generation > opened.generation;
   const begin = () => {
-    setOpened({ generation: settings.generation, text: documentOf(settings) });
-    setText(documentOf(settings));
+    // Just after Apply, the fetched settings are older than the opened ones.
+    const newest =
+      settings.generation < opened.generation
+        ? opened
+        : { generation: settings.generation, text: documentOf(settings) };
+    setOpened(newest);
+    setText(newest.text);
     setDifference(undefined);
     setError(undefined);
   };
