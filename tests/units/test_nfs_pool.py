@@ -34,6 +34,13 @@ def stops_and_resumes(guest, cause):
     is_watched(guest)
 
 
+def adds_a_pool_on_its_own_mount(guest):
+    run(guest, "mkdir /mnt/own && mount 127.0.0.1:/srv/nfs /mnt/own")
+    add = "sanctum site add-pool own --path /mnt/own/pool"
+    assert "--nfs-sync" in run(guest, f"! {add}")
+    run(guest, f"test ! -e /srv/nfs/pool && {add} --nfs-sync && test -f /srv/nfs/pool/.sanctum-pool")
+
+
 @case(seconds=2400)
 def test_only_a_clean_reboot_keeps_the_pool_running(context):
     """The guest is its own NFS server."""
@@ -51,6 +58,7 @@ def test_only_a_clean_reboot_keeps_the_pool_running(context):
             run(guest, 'echo "/srv/nfs 127.0.0.1(rw,sync,all_squash,anonuid=$(id -u anna),no_subtree_check)" >/etc/exports')
             run(guest, "systemctl restart nfs-server && sanctum site prepare --san --listen 10.0.2.15 && sanctum site create office")
             run(guest, "sanctum site add-pool nas --share 127.0.0.1:/srv/nfs --nfs-sync && sanctum cluster disk create data --size 8M")
+            adds_a_pool_on_its_own_mount(guest)
             run(guest, f"sanctum {SOCKET} pool set nas --nfs-sync false")
             is_watched(guest)
 
@@ -64,3 +72,9 @@ def test_only_a_clean_reboot_keeps_the_pool_running(context):
 
             guest = started(boot())
             stops_and_resumes(guest, "this host has restarted")
+
+            guest.send(f"sanctum {SOCKET} pool set nas --nfs-sync true && systemctl poweroff")
+            guest.process.wait(SLOW)
+            guest = started(boot())
+            guest.until(f"! ls {STAMP}", SLOW)
+            run(guest, f"! ls {STAMP.replace('restart-stamp', 'lost-writes')}")

@@ -1,6 +1,5 @@
 """A pool on a SAN host's mount of Linux's own NFS server."""
 
-import json
 import re
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from vms.nfs import ALL_SQUASH, ASYNC, ROOT_SQUASH, nas_and_san
 from vms.site import pool_disks, refused
 
 HANG = 180
-CREATE = ("pool", "create", "main", "--path", "/mnt/pool", "--nfs-sync")
+CREATE = ("pool", "create", "main", "--path", "/mnt/pool")
 
 
 def until(what, condition):
@@ -24,8 +23,8 @@ def until(what, condition):
 
 
 def refuses_unsafe_mounts(nas, san):
-    def refusal(create=CREATE):
-        return san.run(f"! {san.line(*create)}")
+    def refusal():
+        return san.run(f"! {san.line(*CREATE)}")
 
     for options, reason in (("vers=4.2,soft", "`soft`"), ("vers=4.0", "`vers=4.0`")):
         san.mount(options)
@@ -39,7 +38,6 @@ def refuses_unsafe_mounts(nas, san):
     san.run(f"echo 1 >{parameter}")
     assert "recover_lost_locks" in refusal()
     san.run(f"echo 0 >{parameter}")
-    assert "--nfs-sync" in refusal(CREATE[:-1])
     assert (nas.run("ls -A /mnt/export").strip(), san.ask("pool", "list")) == ("", [])
 
 
@@ -48,7 +46,7 @@ def refuses_the_directory_of_another_san(nas, san):
     image = f"/mnt/export/other/{'1' * 32}.img"
     nas.run(f"mkdir /mnt/export/other && echo {'2' * 16} >/mnt/export/other/.sanctum-pool && echo data >{image}")
     nas.run("busybox chown -R 1000 /mnt/export/other")
-    create = san.line("pool", "create", "other", "--path", "/mnt/other", "--nfs-sync")
+    create = san.line("pool", "create", "other", "--path", "/mnt/other")
     assert "belongs to a pool of another SAN" in san.run(f"! {create}")
     san.run("rm /mnt/other/.sanctum-pool")
     # The second time, the directory is the SAN's own.
@@ -87,37 +85,52 @@ def loss_check(san):
     return str(check)
 
 
-def stops_at_a_restart_without_confirmed_sync(nas, san, stamp):
+def stop_service(san):
+    san.run("busybox killall sanctumd")
+    san.guest.until("! busybox pidof sanctumd", HANG)
+
+
+def stops_at_a_restart_without_confirmed_sync(nas, san, stamp, look):
     """The export has `sync`, so the counter survives."""
     nas.export(ALL_SQUASH)
     nas.run("sync")
     san.run(san.line("pool", "set", "main", "--nfs-sync", "false"))
     san.guest.until(f"test -e {stamp}")
     until("health asks about the export", lambda: "pool-sync-unconfirmed" in failing(san, "warning"))
-    san.run("busybox killall sanctumd")
-    san.guest.until("! busybox pidof sanctumd", HANG)
-    assert json.loads(san.run(f"cat {stamp}"))["may_reboot"]
-    # The new mount has seen one restart less.
-    san.mount()
+    stop_service(san)
     san.start_again()
-    until("the watch resumes", lambda: not json.loads(san.run(f"cat {stamp}"))["may_reboot"])
+    wanted = look()[0] + 10
+    until("the guest counts on", lambda: look()[0] >= wanted)
     assert "pool-lost-writes" not in failing(san)
+    nas.run("ifconfig eth1 down && sync")
+    count = look()[0]
     nas.power_off()
     nas.power_on()
     until("health reports the restart", lambda: "pool-lost-writes" in failing(san))
     assert "the NFS server has restarted" in loss_check(san)
     assert "unavailable" in san.run(san.line("pool", "list"))
+    # The write that was under way arrives, but is not acknowledged.
+    assert look()[0] <= count + 1
 
 
-def stops_at_a_forced_remount(san, record, stamp):
+def stops_at_a_remount(san, record, stamp):
     san.run(f"rm {record}")
     san.guest.until(f"test -e {stamp}", HANG)
-    san.run("busybox killall -9 sanctumd")
-    san.guest.until("! busybox pidof sanctumd", HANG)
-    san.mount()
+    stop_service(san)
+    san.mount("vers=4.0")
     san.start_again()
     until("health reports the remount", lambda: "pool-lost-writes" in failing(san))
     assert "mounted again" in loss_check(san)
+
+
+def stops_at_a_restart_with_nfs_4_0(nas, san, record, stamp):
+    san.run(f"rm {record}")
+    san.guest.until(f"test -e {stamp}", HANG)
+    until("the pool resumes", lambda: "pool-lost-writes" not in failing(san))
+    nas.power_off()
+    nas.power_on()
+    until("health reports the restart", lambda: "pool-lost-writes" in failing(san))
+    assert "the NFS server has restarted" in loss_check(san)
 
 
 def start_counter(place, san):
@@ -146,9 +159,7 @@ def test_a_vm_migrates_and_outlasts_the_server(context):
         refuses_unsafe_mounts(nas, san)
         refuses_the_directory_of_another_san(nas, san)
         deletes_an_image(nas, san)
-        assert "warning" not in san.run(san.line(*CREATE))
-        # An upgraded pool has no confirmation.
-        assert "--nfs-sync true" in san.run(san.line("pool", "set", "main", "--nfs-sync", "false"))
+        assert "--nfs-sync true" in san.run(san.line(*CREATE))
         until("health asks about the export", lambda: "pool-sync-unconfirmed" in failing(san, "warning"))
         assert "warning" not in san.run(san.line("pool", "set", "main", "--nfs-sync", "true"))
         until("the export is confirmed", lambda: "pool-sync-unconfirmed" not in failing(san, "warning"))
@@ -195,7 +206,7 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
     with site(context, bridge=BRIDGE) as place, nas_and_san(context, place) as (nas, san), told(context, place):
         nas.export(ALL_SQUASH | ASYNC)
         san.mount()
-        san.run(san.line(*CREATE))
+        san.run(san.line(*CREATE, "--nfs-sync"))
         node = start_counter(place, san)
         look = read_counter(nas, node)
         sanctum(node, "vm", "create", "idle", "--disk=8M", "--cpus=1", "--memory=32M", f"--nic={BRIDGE}", seconds=HANG)
@@ -241,5 +252,7 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         until("the guest boots again and counts", lambda: look()[1] > 1 and look()[0] != count)
 
         stamp = record.replace("lost-writes", "restart-stamp")
-        stops_at_a_restart_without_confirmed_sync(nas, san, stamp)
-        stops_at_a_forced_remount(san, record, stamp)
+        stops_at_a_restart_without_confirmed_sync(nas, san, stamp, look)
+        sanctum(node, "vm", "stop", "vm", "--force", seconds=HANG)
+        stops_at_a_remount(san, record, stamp)
+        stops_at_a_restart_with_nfs_4_0(nas, san, record, stamp)

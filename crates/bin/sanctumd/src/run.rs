@@ -181,7 +181,7 @@ async fn stop_services(app: &App) -> Result<(), Problem> {
     // This follows the last write to a pool, and gets the time that is left.
     tokio::select! {
         () = san_ops::allow_reboot(app) => {}
-        () = limit => {}
+        () = limit => tracing::warn!("no time is left to wait for NFS servers; a reboot stops the pools without confirmed `sync`"),
     }
     stopped
 }

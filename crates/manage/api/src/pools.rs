@@ -23,7 +23,7 @@ pub struct NewPool {
     /// Backup repositories that the cluster may use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<String>,
-    /// Confirms that the NFS export has the option `sync`, which a client cannot check. Required on NFS.
+    /// Confirms that the NFS export has the option `sync`, which a client cannot check.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub nfs_sync: bool,
 }

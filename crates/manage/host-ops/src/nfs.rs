@@ -31,7 +31,11 @@ fn nfs_mount_of(directory: &Path) -> io::Result<Option<Mount>> {
         rustix::fs::major(device),
         rustix::fs::minor(device)
     );
-    Ok(nfs_mount(&read_proc("/proc/self/mountinfo")?, &device))
+    Ok(nfs_mount(
+        &read_proc("/proc/self/mountinfo")?,
+        &device,
+        directory,
+    ))
 }
 
 /// The mount point of a directory on NFS, for [`Statistics::of`]. Blocks while the server is down.
@@ -46,7 +50,8 @@ pub struct Statistics {
     pub mounted_at: u64,
     /// Rises when the server has restarted, or has forgotten this client after an outage.
     ///
-    /// It counts the client's `RECLAIM_COMPLETE` requests (RFC 8881, 18.51), so NFS before 4.1 does not show restarts.
+    /// It counts the client's `RECLAIM_COMPLETE` requests (RFC 8881, 18.51). NFS before 4.1 has none, so there it counts
+    /// connections, and also rises after a network outage.
     pub reclaims: u64,
 }
 
@@ -65,9 +70,19 @@ impl Statistics {
             let (_, rest) = section.split_once(name)?;
             rest.split_whitespace().next()?.parse::<u64>().ok()
         };
+        // The fields after the transport's name are the port, the binds and the connects.
+        let connects = section.lines().filter_map(|line| {
+            let (transport, fields) = line.strip_prefix("\txprt:\t")?.split_once(' ')?;
+            let connects = fields.split(' ').nth(2).filter(|_| transport != "udp")?;
+            connects.parse::<u64>().ok()
+        });
+        let has_sessions = section.contains(",vers=4.") && !section.contains(",vers=4.0");
         Some(Self {
             mounted_at: now.saturating_sub(number("\tage:")?),
-            reclaims: number("RECLAIM_COMPLETE:").unwrap_or(0),
+            reclaims: match has_sessions {
+                true => number("RECLAIM_COMPLETE:")?,
+                false => connects.sum(),
+            },
         })
     }
 
@@ -94,10 +109,18 @@ pub fn check(directory: &Path) -> Result<bool> {
     })
 }
 
-fn nfs_mount(mounts: &str, device: &str) -> Option<Mount> {
-    let line = mounts
+/// Of several mounts of one export, prefers the one that contains `directory`.
+fn nfs_mount(mounts: &str, device: &str, directory: &Path) -> Option<Mount> {
+    let is_elsewhere = |line: &&str| {
+        !line
+            .split(' ')
+            .nth(4)
+            .is_some_and(|point| directory.starts_with(point))
+    };
+    let lines = mounts
         .lines()
-        .find(|line| line.split(' ').nth(2) == Some(device))?;
+        .filter(|line| line.split(' ').nth(2) == Some(device));
+    let line = lines.min_by_key(is_elsewhere)?;
     let mut fields = line.split_once(" - ")?.1.split(' ');
     let is_nfs = matches!(fields.next(), Some("nfs" | "nfs4"));
     let (point, options) = (line.split(' ').nth(4)?, fields.nth(1)?);
@@ -134,21 +157,24 @@ mod tests {
     #[test]
     fn a_mount_has_only_its_own_statistics() {
         let statistics = "device systemd-1 mounted on /a with fstype autofs\n\
-                          device old:/v3 mounted on /old with fstype nfs statvers=1.1\n\tage:\t90\n\t       WRITE: 9 9 0\n\
-                          device nas:/a mounted on /a with fstype nfs4 statvers=1.1\n\tage:\t40\n\tRECLAIM_COMPLETE: 2 3 0\n\
-                          device nas:/b mounted on /a/b with fstype nfs4 statvers=1.1\n\tage:\t0\n\tRECLAIM_COMPLETE: 7 7 0\n";
+                          device old:/v3 mounted on /old with fstype nfs statvers=1.1\n\topts:\trw,vers=3,hard\n\tage:\t90\n\txprt:\ttcp 700 1 4 0 9\n\txprt:\ttcp 701 1 1 0 9\n\t       WRITE: 9 9 0\n\
+                          device nas:/a mounted on /a with fstype nfs4 statvers=1.1\n\topts:\trw,vers=4.2,hard\n\tage:\t40\n\txprt:\ttcp 702 1 9 0 9\n\tRECLAIM_COMPLETE: 2 3 0\n\
+                          device nas:/b mounted on /a/b with fstype nfs4 statvers=1.1\n\topts:\trw,vers=4.1,hard\n\tage:\t0\n\tRECLAIM_COMPLETE: 7 7 0\n";
         let found = ["/a", "/a/b", "/old", "/none"].map(|point| {
             Statistics::parse(statistics, point, 100).map(|it| (it.mounted_at, it.reclaims))
         });
-        assert_eq!(found, [Some((60, 2)), Some((100, 7)), Some((10, 0)), None]);
+        assert_eq!(found, [Some((60, 2)), Some((100, 7)), Some((10, 5)), None]);
     }
 
     #[test]
     fn only_hard_mounts_with_sessions_are_safe() {
         let mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw,soft\n\
-                      40 22 0:50 / /srv/a\\040b rw,relatime shared:7 - nfs4 nas:/vms rw,vers=4.2,hard,local_lock=none\n";
-        assert_eq!(nfs_mount(mounts, "8:1"), None);
-        let (point, safe) = &nfs_mount(mounts, "0:50").unwrap();
+                      40 22 0:50 / /srv/a\\040b rw,relatime shared:7 - nfs4 nas:/vms rw,vers=4.2,hard,local_lock=none\n\
+                      41 22 0:50 / /mnt rw - nfs4 nas:/vms rw,vers=4.2,hard\n";
+        let mount = |device, directory| nfs_mount(mounts, device, Path::new(directory));
+        assert_eq!(mount("8:1", "/"), None);
+        assert_eq!(mount("0:50", "/mnt/pool").unwrap().0, "/mnt");
+        let (point, safe) = &mount("0:50", "/srv/a b").unwrap();
         assert_eq!(point, "/srv/a\\040b");
         assert_eq!(hazard(safe, false), None);
         assert!(hazard(safe, true).unwrap().0.contains("recover_lost_locks"));

@@ -47,7 +47,7 @@ pub async fn create_pool(ops: SanOps, cluster: String, new: SitePool) -> Result<
     }
     // Claiming the directory already writes to it.
     let (directory, check) = (path.clone(), move |it: &Path| {
-        pools::nfs::check_new(it, nfs_sync)
+        pools::nfs::check_confirmed(it, nfs_sync)
     });
     ops.look(move |admin| admin.paths().look(&directory, check)?)
         .await?;

@@ -118,7 +118,7 @@ pub use fault::Fault;
 pub use file_id::FileId;
 pub use format::{check_raw, check_signature};
 pub use kind::{Kind, same_storage};
-pub use maintenance::{CacheFigures, FileMaintenance, Space, Stamp};
+pub use maintenance::{CacheFigures, FileMaintenance, LossCheck, Space, Stamp};
 pub use open::{open, open_now};
 pub use power::Drive;
 pub use qemu_lock::is_in_use;

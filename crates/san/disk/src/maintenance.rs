@@ -34,6 +34,9 @@ pub struct Space {
     pub used: u64,
 }
 
+/// Tells whether a disk's storage may have lost flushed writes. Runs on the data path, so it must not wait for that storage.
+pub type LossCheck = Box<dyn Fn() -> bool + Send + Sync>;
+
 /// The inode and change time of an image file. Any write to the file changes its stamp.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Stamp {
@@ -82,6 +85,10 @@ pub trait FileMaintenance {
 
     /// Fails all requests with [`DiskError::Gone`](crate::DiskError::Gone) until the device is opened again.
     fn abandon(&self) {}
+
+    /// Asks `is_lost` before each reply from the storage, and fails the request with
+    /// [`DiskError::Gone`](crate::DiskError::Gone) if it holds. Only the first call has an effect.
+    fn guard(&self, _is_lost: LossCheck) {}
 
     /// Starts to watch for writes by other processes. `None` if they cannot reach the device. Blocks.
     fn watch_writes(&self) -> Option<std::io::Result<WriteWatch>> {

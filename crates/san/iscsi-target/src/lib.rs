@@ -126,6 +126,7 @@ mod space;
 mod stop;
 
 pub use apply::Prepared;
+pub use disk::LossCheck;
 pub use erasing::EraseNews;
 pub use gateway::secret_check;
 pub use group::gateway_numbers;

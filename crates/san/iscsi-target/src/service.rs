@@ -118,18 +118,25 @@ impl Opener {
         }
     }
 
-    /// Stops an image for which `is_lost` holds before it serves a command. See [`Service::abandon_device`].
+    /// Guards each image for which `check_of` returns a check, and stops a lost one before it serves a command.
+    /// See [`Service::abandon_device`].
     #[must_use]
-    pub fn abandoning(self, is_lost: impl Fn(&Path) -> bool + Send + Sync + 'static) -> Self {
-        let is_lost = Arc::new(is_lost);
+    pub fn abandoning(
+        self,
+        check_of: impl Fn(&Path) -> Option<disk::LossCheck> + Send + Sync + 'static,
+    ) -> Self {
+        let check_of = Arc::new(check_of);
         let stopped = |open: Arc<Open>| -> Arc<Open> {
-            let is_lost = Arc::clone(&is_lost);
+            let check_of = Arc::clone(&check_of);
             Arc::new(move |backing, mode| {
                 let disk = open(backing, mode)?;
                 if let Some(file) = disk.maintenance()
-                    && backing.path().is_some_and(&*is_lost)
+                    && let Some(is_lost) = backing.path().and_then(&*check_of)
                 {
-                    file.abandon();
+                    if is_lost() {
+                        file.abandon();
+                    }
+                    file.guard(is_lost);
                 }
                 Ok(disk)
             })

@@ -54,7 +54,7 @@ pub(crate) enum Command {
         /// Let the cluster back up to and restore from this repository (repeatable)
         #[arg(long = "repository", value_name = "REPOSITORY")]
         repositories: Vec<String>,
-        /// Confirm that the NFS export has the option `sync`, which a client cannot check; required on NFS
+        /// Confirm that the NFS export has the option `sync`, which a client cannot check
         #[arg(long, conflicts_with = "ceph_pool")]
         nfs_sync: bool,
     },

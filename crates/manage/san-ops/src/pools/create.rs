@@ -45,6 +45,7 @@ pub(crate) async fn create(
         }
     }
     let creation = start(ops, pool, group, volumes)?;
+    super::nfs::watch(ops, pool).await;
     let task = wait(ops, &creation, limits::CREATE_POLL).await;
     if task.state == TaskState::Running {
         let total = sum(volumes.iter().map(|volume| volume.size));

@@ -2,19 +2,23 @@
 
 mod records;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
+use std::sync::Once;
 
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
 use api::{Problem, Result, problem};
+use iscsi_target::LossCheck;
+use iscsi_target::provision::pool::id_in;
 use jiff::Timestamp;
 use san_config::Config;
 use san_config::pool::Pool;
 
 pub(crate) use self::records::Records;
 use self::records::{COUNTERS, Watch, create};
+use super::limits;
 use crate::SanOps;
 
 pub(super) const ASYNC_RISK: &str = "an `async` export loses acknowledged writes when the NAS loses power, and an NFS client cannot detect `async`";
@@ -26,9 +30,6 @@ async fn inspect(ops: &SanOps, pool: &Pool, watch: Watch) -> Option<Problem> {
     let probe = directory.join(COUNTERS).join("write");
     let inspected = ops.look(move |admin| {
         admin.paths().look(&probe, move |_| {
-            if watch == Watch::UntilReboot && !records.is_watched() {
-                return None;
-            }
             let is_nfs = host_ops::nfs::check(&directory);
             let updated = match is_nfs {
                 Ok(false) => Ok(()),
@@ -45,22 +46,53 @@ async fn inspect(ops: &SanOps, pool: &Pool, watch: Watch) -> Option<Problem> {
     inspected.await.ok()?
 }
 
-/// Lets this host reboot without stopping the pools whose NFS server still responds. Takes at most 20 s.
+/// Watches the restarts of an unconfirmed pool before its disks are written. The monitor would begin up to 4 s later.
+pub(super) async fn watch(ops: &SanOps, pool: &Pool) {
+    if !pool.nfs_sync {
+        // The monitor reports a failure.
+        drop(inspect(ops, pool, Watch::On).await);
+    }
+}
+
+/// If this host is shutting down, lets it return without stopping the pools whose NFS server stays up for
+/// [`limits::NFS_WRITE_BACK`]. Takes at most 20 s more than that.
 #[boxed::future]
 pub async fn allow_reboot(ops: &SanOps) {
     let Ok(current) = ops.current() else { return };
-    let mut pools = boxed::JoinSet::new();
+    let (mut pools, data_dir) = (
+        current.document.iscsi.pools.clone(),
+        ops.data_dir().path().to_owned(),
+    );
     // A pool that was just confirmed may still be watched.
-    for pool in &current.document.iscsi.pools {
-        let (ops, pool) = (ops.clone(), pool.clone());
-        pools.spawn(async move { drop(inspect(&ops, &pool, Watch::UntilReboot).await) });
+    let watched = ops.look(move |_| {
+        pools.retain(|pool| Records::new(&data_dir, &pool.id).is_watched());
+        Ok(pools)
+    });
+    let watched = watched.await.unwrap_or_default();
+    if watched.is_empty() || !node::is_host_stopping().await {
+        return;
     }
-    while pools.join_next().await.is_some() {}
+    tracing::info!(
+        "waiting for the NFS servers of pools without confirmed `sync` to store their last writes"
+    );
+    tokio::time::sleep(limits::NFS_WRITE_BACK).await;
+    let mut checks = boxed::JoinSet::new();
+    for pool in watched {
+        let ops = ops.clone();
+        checks.spawn(async move { drop(inspect(&ops, &pool, Watch::UntilReboot).await) });
+    }
+    while checks.join_next().await.is_some() {}
 }
 
 /// Raises the counter of a pool on NFS, and checks the mount, whose options can change after the pool's creation.
 pub(super) async fn unsafe_mount(ops: &SanOps, pool: &Pool) -> Option<HealthCheck> {
-    let watch = match pool.nfs_sync || pool.volumes.is_empty() {
+    let is_creating = ops
+        .pools
+        .creations
+        .lock()
+        .iter()
+        .any(|it| it.pool_id == pool.id);
+    let watch = match pool.nfs_sync || (pool.volumes.is_empty() && !is_creating) {
         true => Watch::Off,
         false => Watch::On,
     };
@@ -70,14 +102,13 @@ pub(super) async fn unsafe_mount(ops: &SanOps, pool: &Pool) -> Option<HealthChec
     Some(check.cause(&problem.what).remedy(&problem.next_step))
 }
 
-/// Refuses a new pool on unsafe or unconfirmed NFS. Returns whether the directory is on NFS. Blocks while the server is down.
-pub(crate) fn check_new(directory: &Path, nfs_sync: bool) -> Result<bool> {
-    let is_nfs = host_ops::nfs::check(directory)?;
-    if is_nfs && !nfs_sync {
+/// Refuses a directory on unsafe or unconfirmed NFS. Blocks while the server is down.
+pub(crate) fn check_confirmed(directory: &Path, nfs_sync: bool) -> Result<()> {
+    if host_ops::nfs::check(directory)? && !nfs_sync {
         return Err(problem!(Refused, "{} is on NFS: {ASYNC_RISK}", directory.display())
-            .next("set the export option `sync` on the NAS, and confirm that with `--nfs-sync` of `sanctum site add-pool` or `sanctum pool create`"));
+            .next("set the export option `sync` on the NAS, and confirm that with `sanctum site add-pool --nfs-sync`"));
     }
-    Ok(is_nfs)
+    Ok(())
 }
 
 /// Refuses to use a pool while its loss is recorded.
@@ -106,26 +137,33 @@ pub(crate) fn check_lun_not_stopped(ops: &SanOps, lun: &str) -> Result<()> {
     pool.map_or(Ok(()), |pool| check_not_stopped(ops, pool))
 }
 
-/// Tells whether an image of `config` is in a pool whose loss is recorded. The SAN starts before the monitor does. Blocks.
-pub fn lost_images(data_dir: &Path, config: &Config) -> impl Fn(&Path) -> bool + use<> {
-    let mut records = HashMap::new();
-    for pool in &config.pools {
-        let volumes = HashSet::<_>::from_iter(pool.volumes.iter().map(|volume| &volume.device));
-        for device in config
-            .devices
-            .iter()
-            .filter(|it| volumes.contains(&it.name))
-        {
-            let of_pool = Records::new(data_dir, &pool.id);
-            records.extend(device.backing.path().map(|path| (path.to_owned(), of_pool)));
-        }
-    }
+/// Returns the check for an image in a pool that is on NFS or stopped. The SAN starts with `config`, before the monitor does. Blocks.
+pub fn lost_images(
+    data_dir: &Path,
+    config: &Config,
+) -> impl Fn(&Path) -> Option<LossCheck> + use<> {
+    let by_directory = |pool: &Pool| {
+        Some((
+            pool.path.clone()?,
+            (pool.id.clone(), (!pool.nfs_sync).then(Once::new)),
+        ))
+    };
+    let pools = HashMap::<_, _>::from_iter(config.pools.iter().filter_map(by_directory));
+    let data_dir = data_dir.to_owned();
     move |image| {
-        records.get(image).is_some_and(|records| {
-            // The monitor reports a failure.
-            let _ = records.check_restart();
-            records.loss.exists()
-        })
+        let directory = image.parent()?;
+        // The directory may have got another pool since the start.
+        let known = pools.get(directory);
+        let id = id_in(directory).or_else(|| Some(known?.0.clone()))?;
+        let unconfirmed = known.and_then(|(old, first)| first.as_ref().filter(|_| *old == id));
+        let records = Records::new(&data_dir, &id);
+        let is_nfs = !matches!(host_ops::nfs::check(directory), Ok(false));
+        // The monitor reports the failures of both.
+        let _ = records.check_restart();
+        if let Some(first) = unconfirmed.filter(|_| is_nfs && !records.is_watched()) {
+            first.call_once(|| drop(records.update(directory, Watch::On)));
+        }
+        (is_nfs || records.is_lost()).then(|| Box::new(move || records.is_lost()) as LossCheck)
     }
 }
 
@@ -163,6 +201,7 @@ pub(crate) async fn stop_after_loss(ops: &SanOps, pool: &Pool) -> Option<HealthC
             if error.kind() == io::ErrorKind::NotFound
                 && ops.pools.stopped.lock().remove(&pool.id) =>
         {
+            watch(ops, pool).await;
             for name in names() {
                 super::monitor::load_device(ops, name).await;
             }

@@ -77,7 +77,7 @@ pub(crate) async fn create(
             .check(&document)
             .map_err(|error| errors::settings_refused(&[format!("iscsi.{error}")]))?;
         if let Some(directory) = &pool.path {
-            pool.id = prepare_directory(admin, directory, pool.id, pool.nfs_sync)?;
+            pool.id = prepare_directory(admin, directory, pool.id)?;
         }
         Ok(pool)
     });
@@ -101,12 +101,7 @@ pub(crate) async fn create(
 }
 
 /// Returns the pool's ID.
-fn prepare_directory(
-    admin: &Admin,
-    directory: &Path,
-    id: String,
-    nfs_sync: bool,
-) -> Result<String> {
+fn prepare_directory(admin: &Admin, directory: &Path, id: String) -> Result<String> {
     let (data, directory) = (admin.data_dir().clone(), directory.to_owned());
     admin.paths().look(&directory.join(MARKER), move |marker| {
         let shown = directory.display();
@@ -119,7 +114,7 @@ fn prepare_directory(
             return Err(problem!(Refused, "cannot create a pool in {shown}: {} belongs to a disk of another pool, and is deleted with it", outer.display())
                 .next("choose another directory"));
         }
-        let is_nfs = pools::nfs::check_new(&directory, nfs_sync)?;
+        let is_nfs = host_ops::nfs::check(&directory)?;
         let records = |id: &str| Records::new(data.path(), id);
         if is_nfs {
             records(&id).claim().map_err(|error| tasks::internal(&error))?;

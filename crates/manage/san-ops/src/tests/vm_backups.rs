@@ -140,13 +140,17 @@ async fn a_loss_stops_the_pool_and_holds_its_backups() {
     };
     assert!(checkpoints() > 0);
 
-    let is_lost = crate::lost_images(ops.data_dir().path(), &ops.san().config());
+    let check_of = crate::lost_images(ops.data_dir().path(), &ops.san().config());
+    let is_lost = |image: &std::path::Path| check_of(image).is_some_and(|is_lost| is_lost());
     let config = ops.san().config();
     let image = config.devices.iter().find(|it| it.name == *device);
     let image = image.unwrap().backing.path().unwrap();
     assert!(!is_lost(image));
     std::fs::write(&record, "").unwrap();
-    assert!(is_lost(image) && !is_lost(&image.with_extension("other")));
+    assert!(is_lost(image) && !is_lost(&record));
+    // A pool that is newer than the service's start is found by its marker.
+    let check_of_new = crate::lost_images(ops.data_dir().path(), &san_config::Config::default());
+    assert!(check_of_new(image).unwrap()());
     assert!(pools::nfs::stop_after_loss(&ops, &pool).await.is_some());
     let stopped = async {
         while ops.san().device(device).unwrap().notes.is_empty() {

@@ -1,9 +1,11 @@
 //! What keeps operations from a device that is open: it is gone, or an atomic write lies there in part.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::LossCheck;
 use crate::request::{DiskError, Extent, OpKind, Request};
 
 /// The file lost bytes, or the device vanished.
@@ -27,13 +29,28 @@ impl Fence {
 }
 
 /// One look at a number for whoever comes while all is well.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Health {
     state: AtomicU8,
     fenced: Mutex<Vec<Fence>>,
+    pub(super) is_lost: OnceLock<LossCheck>,
+}
+
+impl std::fmt::Debug for Health {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.trouble().fmt(formatter)
+    }
 }
 
 impl Health {
+    /// Whether a reply that the storage has just given can be trusted.
+    pub(super) fn check_reply(&self) -> Result<(), DiskError> {
+        match self.is_lost.get() {
+            Some(is_lost) if is_lost() => Err(DiskError::Gone),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn is_good(&self) -> bool {
         self.state.load(Ordering::Acquire) == 0
     }

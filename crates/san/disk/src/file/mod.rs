@@ -382,7 +382,10 @@ impl Disk for FileDisk {
 
     fn execute(&self, io: &Io, request: Request) -> Execution {
         let (core, io) = (Arc::clone(&self.core), io.clone());
-        Box::pin(async move { core.run(&io, request).await })
+        Box::pin(async move {
+            let reply = core.run(&io, request).await?;
+            core.health.check_reply().map(|()| reply)
+        })
     }
 
     fn at_once(&self, request: Request) -> Result<Result<Reply, DiskError>, Request> {
@@ -458,6 +461,10 @@ impl FileMaintenance for FileDisk {
 
     fn abandon(&self) {
         self.core.health.lose();
+    }
+
+    fn guard(&self, is_lost: crate::LossCheck) {
+        self.core.health.is_lost.get_or_init(|| is_lost);
     }
 
     fn watch_writes(&self) -> Option<std::io::Result<WriteWatch>> {

@@ -44,7 +44,7 @@ impl StoredData {
                 count => done += count,
             }
         }
-        Ok(())
+        (self.0.health.check_reply()).map_err(|error| io::Error::other(error.to_string()))
     }
 }
 

@@ -247,6 +247,29 @@ fn first_writes_into_a_thin_image_share_one_sync_across_shards() {
     }
 }
 
+#[test]
+fn nothing_is_acknowledged_after_the_storage_has_lost_writes() {
+    for (mode, fua) in DURABLE {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.img");
+        Shape::thin(SIZE).create(&path);
+        let (disk, mut shard) = (&SHAPE.open(&path, mode), Shard::any());
+        let is_lost = Arc::new(Mutex::new(false));
+        let (file, asked) = (disk.maintenance().unwrap(), Arc::clone(&is_lost));
+        file.guard(Box::new(move || *asked.lock()));
+        shard.start(0, disk, page(0, fua));
+        assert!(shard.outcome(0).is_ok());
+        let running = disk.core().hold_syncs();
+        shard.start(1, disk, page(1, fua));
+        shard.start(2, disk, Request::Flush);
+        *is_lost.lock() = true;
+        drop(running);
+        for key in [1, 2] {
+            assert_eq!(shard.outcome(key).err(), Some(DiskError::Gone), "{mode}");
+        }
+    }
+}
+
 /// Writes groups of eight pages until a write fails, and returns the acknowledged pages.
 fn write_until_failure(shard: &mut Shard, disk: &dyn Disk, first: u64, fua: bool) -> Vec<u64> {
     let mut good = Vec::new();

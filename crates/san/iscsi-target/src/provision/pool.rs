@@ -94,6 +94,11 @@ pub fn allocated(path: &Path) -> Option<u64> {
     Some(file.len().min(file.blocks().saturating_mul(512)))
 }
 
+/// The ID of the pool in `directory`, if it has a valid marker. Blocks.
+pub fn id_in(directory: &Path) -> Option<String> {
+    read_marker(directory).ok().filter(|id| is_hex(id, 16))
+}
+
 fn read_marker(directory: &Path) -> io::Result<String> {
     let id = io::read_to_string(open(&directory.join(MARKER), OFlags::RDONLY)?.take(64))?;
     Ok(id.trim().to_owned())

@@ -86,7 +86,10 @@ fn a_lost_image_is_stopped_from_the_start() {
     let asked = Arc::clone(&is_lost);
     let options = Options {
         shards: 1,
-        opener: Opener::default().abandoning(move |_| *asked.lock()),
+        opener: Opener::default().abandoning(move |_| {
+            let asked = Arc::clone(&asked);
+            Some(Box::new(move || *asked.lock()))
+        }),
         ..Options::new(directory.path())
     };
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -5,7 +5,8 @@
 //! The copy also shows that the directory belongs to this SAN, and not to one that is off.
 //!
 //! A surviving counter does not prove that the disks' writes survived. So unless an administrator has confirmed `sync`,
-//! a restart of the server counts as a loss. A crash of this host or a forced remount does too, because it hides such a restart.
+//! a restart of the server counts as a loss. A crash of this host or a remount does too, because it hides such a restart.
+//! The disks check for a restart before each reply, so no guest works on top of lost writes.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -23,15 +24,16 @@ const COUNTER_FILES: u64 = 16;
 const OLD_COUNTER: &str = "the NFS server returned old data: it restarted with an `async` export or a volatile cache, or its volume was rolled back";
 const SERVER_RESTART: &str =
     "the NFS server has restarted, and no administrator had confirmed that the export has `sync`";
-const HOST_RESTART: &str = "this host has restarted after a crash, a power loss or an outage of the NFS server, and no administrator had confirmed that the export has `sync`";
-const REMOUNT: &str = "the export was mounted again without a clean stop of the SAN, and no administrator had confirmed that it has `sync`";
+const HOST_RESTART: &str = "this host has restarted before the SAN could wait for the NFS server to store its last writes, and no administrator had confirmed that the export has `sync`";
+const REMOUNT: &str = "the export was unmounted or mounted again, and no administrator had confirmed that it has `sync`";
+const DAMAGED: &str = "the record of the NFS server's restarts is damaged, and no administrator had confirmed that the export has `sync`";
 
 /// Whether restarts count as losses.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Watch {
     Off,
     On,
-    /// The data path has stopped, so the next reboot or remount hides no loss of a running VM.
+    /// The data path has stopped, and the server has had time to store its writes, so the next reboot hides no loss.
     UntilReboot,
 }
 
@@ -42,6 +44,13 @@ struct Stamp {
     mount_point: String,
     mount: Statistics,
     may_reboot: bool,
+}
+
+/// What has happened since a stamp was written.
+enum Change {
+    None,
+    Harmless,
+    Loss(&'static str),
 }
 
 /// The files of a pool in the data directory.
@@ -82,11 +91,14 @@ impl Records {
         let local = open(&self.counter, OFlags::empty())?;
         match local.try_lock() {
             Err(TryLockError::WouldBlock) if watch == Watch::UntilReboot => local.lock()?,
+            Err(TryLockError::WouldBlock) if watch == Watch::On && !self.is_watched() => {
+                local.lock()?
+            }
             Err(TryLockError::WouldBlock) => return Ok(()),
             locked => locked?,
         }
         // A full export must not keep its restarts from being watched.
-        let counted = self.count(directory, &local);
+        let counted = self.count(directory, &local, watch);
         // A restart after the check must not become part of the new stamp.
         let mount_point = host_ops::nfs::mount_point(directory)?;
         let stamp = Stamp {
@@ -95,17 +107,13 @@ impl Records {
             mount_point,
             may_reboot: watch == Watch::UntilReboot && counted.is_ok(),
         };
-        // The stamp may name another mount of the same export, which has been unmounted since.
-        if let Some(mut old) = self.read_stamp()?
-            && old.mount_point != stamp.mount_point
-        {
-            old.mount_point.clone_from(&stamp.mount_point);
-            replace(&self.stamp, &serde_json::to_vec(&old)?)?;
-        }
         self.check_restart()?;
         if watch == Watch::Off || self.loss.exists() {
             remove(&self.stamp)?;
-        } else if (self.read_stamp()?).is_none_or(|old| old.may_reboot != stamp.may_reboot) {
+        } else if (self.read_stamp()?).is_none_or(|old| {
+            (old.may_reboot, old.mount_point.is_empty())
+                != (stamp.may_reboot, stamp.mount_point.is_empty())
+        }) {
             replace(&self.stamp, &serde_json::to_vec(&stamp)?)?;
         }
         counted
@@ -113,19 +121,41 @@ impl Records {
 
     /// Records a loss after a watched restart. Does not wait for the server.
     pub(super) fn check_restart(&self) -> io::Result<()> {
-        let Some(stamp) = self.read_stamp()? else {
-            return Ok(());
-        };
-        let cause = match Statistics::of(&stamp.mount_point)? {
-            _ if stamp.boot != boot_id()? => (!stamp.may_reboot).then_some(HOST_RESTART),
-            Some(now) if !now.is_same_mount(&stamp.mount) => (!stamp.may_reboot).then_some(REMOUNT),
-            Some(now) if now.reclaims != stamp.mount.reclaims => Some(SERVER_RESTART),
-            _ => return Ok(()),
-        };
-        if let Some(cause) = cause.filter(|_| !self.loss.exists()) {
-            self.record_loss(cause)?;
+        match self.change()? {
+            Change::None => return Ok(()),
+            Change::Loss(cause) if !self.loss.exists() => self.record_loss(cause)?,
+            Change::Loss(_) | Change::Harmless => {}
         }
         remove(&self.stamp)
+    }
+
+    /// Whether a loss is recorded or about to be. Writes nothing, and does not wait for the server.
+    pub(super) fn is_lost(&self) -> bool {
+        // A loss is recorded before its stamp is removed, so the order matters.
+        let is_restarted =
+            self.is_watched() && matches!(self.change(), Ok(Change::Loss(_)) | Err(_));
+        is_restarted || self.loss.exists()
+    }
+
+    fn change(&self) -> io::Result<Change> {
+        let stamp = match self.read_stamp() {
+            Ok(Some(stamp)) => stamp,
+            Ok(None) => return Ok(Change::None),
+            Err(error) if error.raw_os_error().is_none() => return Ok(Change::Loss(DAMAGED)),
+            Err(error) => return Err(error),
+        };
+        let hiding = |cause| match stamp.may_reboot {
+            true => Change::Harmless,
+            false => Change::Loss(cause),
+        };
+        Ok(match Statistics::of(&stamp.mount_point)? {
+            _ if stamp.boot != boot_id()? => hiding(HOST_RESTART),
+            Some(now) if !now.is_same_mount(&stamp.mount) => hiding(REMOUNT),
+            Some(now) if now.reclaims != stamp.mount.reclaims => Change::Loss(SERVER_RESTART),
+            // After a lazy unmount, open images keep working, but restarts cannot be seen.
+            None if !stamp.mount_point.is_empty() => hiding(REMOUNT),
+            _ => Change::None,
+        })
     }
 
     fn read_stamp(&self) -> io::Result<Option<Stamp>> {
@@ -144,7 +174,7 @@ impl Records {
         replace(&self.loss, cause.as_bytes())
     }
 
-    fn count(&self, directory: &Path, local: &File) -> io::Result<()> {
+    fn count(&self, directory: &Path, local: &File, watch: Watch) -> io::Result<()> {
         let counters = directory.join(COUNTERS);
         std::fs::create_dir(&counters).or_else(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => Ok(()),
@@ -164,6 +194,10 @@ impl Records {
         };
         if stored < acknowledged {
             self.record_loss(OLD_COUNTER)?;
+        }
+        // The server may lose power soon after this host.
+        if watch == Watch::UntilReboot {
+            return Ok(());
         }
         let next = stored.max(acknowledged).saturating_add(1);
         let (remote, next) = (file_of(next)?, Block::of(next));
@@ -295,16 +329,29 @@ mod tests {
     }
 
     #[test]
-    fn the_stamp_follows_the_mount_point() {
+    fn an_unmount_or_a_damaged_stamp_is_a_loss() {
         let place = tempfile::tempdir().unwrap();
         let records = Records::new(place.path(), "1");
         records.update(place.path(), Watch::On).unwrap();
         let mut stamp = records.read_stamp().unwrap().unwrap();
-        let point = std::mem::replace(&mut stamp.mount_point, "/unmounted".to_owned());
-        replace(&records.stamp, &serde_json::to_vec(&stamp).unwrap()).unwrap();
+        stamp.mount_point = "/unmounted".to_owned();
+        let unmounted = serde_json::to_vec(&stamp).unwrap();
+        for (bytes, cause) in [(&unmounted[..], REMOUNT), (b"damaged", DAMAGED)] {
+            replace(&records.stamp, bytes).unwrap();
+            assert!(records.is_lost());
+            records.update(place.path(), Watch::On).unwrap();
+            assert_eq!(take_loss(&records).unwrap(), cause);
+            assert!(!records.is_lost());
+        }
+    }
+
+    #[test]
+    fn the_last_check_before_a_reboot_writes_nothing_to_the_server() {
+        let place = tempfile::tempdir().unwrap();
+        let records = Records::new(place.path(), "1");
         records.update(place.path(), Watch::On).unwrap();
-        assert_eq!(records.read_stamp().unwrap().unwrap().mount_point, point);
-        assert_eq!(take_loss(&records), None);
+        records.update(place.path(), Watch::UntilReboot).unwrap();
+        assert_eq!(read(&File::open(&records.counter).unwrap()).unwrap(), 1);
     }
 
     #[test]
@@ -313,8 +360,11 @@ mod tests {
         let records = Records::new(place.path(), "1");
         records.update(place.path(), Watch::On).unwrap();
         std::fs::remove_dir_all(place.path().join(COUNTERS)).unwrap();
+        assert!(!records.is_lost());
         reboot(&records);
+        assert!(records.is_lost() && !records.loss.exists());
         records.check_restart().unwrap();
+        assert!(records.is_lost());
         assert_eq!(take_loss(&records).unwrap(), HOST_RESTART);
         records.update(place.path(), Watch::On).unwrap();
         assert_eq!(take_loss(&records), None);
