@@ -35,7 +35,8 @@ def shares(nodes):
             Path(directory, name).mkdir()
             Path(directory, name).chmod(0o777)
         for node in nodes:
-            node.write("mount.nfs", f'#!/bin/sh\nexec mount --bind "{directory}/${{1##*/}}" "$2"\n')
+            # A slow request is sent again over each network.
+            node.write("mount.nfs", f'#!/bin/sh\nsleep 2\nexec mount --bind "{directory}/${{1##*/}}" "$2"\n')
             node.check("install mount.nfs /sbin && mount --make-shared /srv")
         yield
 

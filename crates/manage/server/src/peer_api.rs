@@ -173,7 +173,12 @@ fn management_routes(routes: Routes) -> Routes {
 async fn in_time(request: Request, next: Next) -> Result<Response, Failed> {
     let is_member = matches!(request.extensions().get(), Some(Caller::Member { .. }));
     let path = request.uri().path();
-    let is_slow = path.ends_with("-freeze") || path.ends_with(::peer_api::REPOSITORY.name);
+    let slow = [
+        "-freeze",
+        ::peer_api::REPOSITORY.name,
+        ::peer_api::MOUNT.name,
+    ];
+    let is_slow = slow.iter().any(|name| path.ends_with(name));
     let bound = match is_member && is_slow {
         true => ::peer_api::FREEZE_TIME_MAX,
         false => limits::MACHINE_REQUEST_TIME_MAX,

@@ -17,7 +17,10 @@ fn storage_routes() -> Routes {
             Ok(call.app.storage.clone().report().await)
         })
         .on(::peer_api::MOUNT, |call, new| async move {
-            Ok(host_ops::host_setup::ask(&call.app, move |agent| agent.mount(new)).await)
+            let app = call.app.clone();
+            let mount =
+                async move { host_ops::host_setup::ask(&app, move |agent| agent.mount(new)).await };
+            call.once(Box::pin(mount)).await
         })
         .on(storage_ops::PATHS, |call, _| async move {
             Ok(call.app.storage.paths())
