@@ -1,4 +1,4 @@
-"""The packaged SAN notices the restarts that endanger a pool on NFS without confirmed `sync`."""
+"""The packaged SAN notices the restarts that endanger a pool on NFS without confirmed `sync`, and stores its last writes."""
 
 import json
 import re
@@ -12,6 +12,19 @@ from units.test_host_setup import SLOW, run, started
 
 STAMP = "/var/lib/sanctum/san/pool-*.restart-stamp"
 SOCKET = "--socket /run/sanctum/san/api.sock"
+TARGET = "iqn.2026-11.com.example"
+#: With `nofail`, systemd does not keep a mount until the SAN has stopped.
+OWN_MOUNTS = {"own": "nofail", "auto": "nofail,x-systemd.automount"}
+#: Stands for a VM that shuts down slowly. It writes after systemd has tried to unmount the exports.
+LATE_WRITER = f"""[Unit]
+After=sanctum-san.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+TimeoutStopSec={SLOW}
+ExecStop=sh -c 'while systemctl list-jobs | grep mnt-; do sleep 1; done'
+""" + "".join(f"ExecStop=qemu-io -f raw -c 'write -P 7 0 1M' -c flush iscsi://10.0.2.15/{TARGET}:{name}/0\n" for name in OWN_MOUNTS)
 
 
 def pool_checks(guest):
@@ -21,7 +34,7 @@ def pool_checks(guest):
 
 def is_watched(guest):
     """Waits until the SAN has passed its check for restarts."""
-    guest.until(f"grep '\"may_reboot\":false' {STAMP} && grep $(cat /proc/sys/kernel/random/boot_id) {STAMP}", SLOW)
+    guest.until(f"grep $(cat /proc/sys/kernel/random/boot_id) {STAMP}", SLOW)
     assert not {"pool-lost-writes", "pool-unsafe"} & set(pool_checks(guest))
 
 
@@ -35,20 +48,35 @@ def stops_and_resumes(guest, cause):
 
 
 def adds_a_pool_on_its_own_mount(guest):
-    run(guest, "mkdir /mnt/own && mount 127.0.0.1:/srv/nfs /mnt/own")
+    for name, options in OWN_MOUNTS.items():
+        run(guest, f"mkdir /mnt/{name} && echo '127.0.0.1:/srv/nfs /mnt/{name} nfs {options}' >>/etc/fstab")
+    run(guest, "systemctl daemon-reload && systemctl start mnt-own.mount mnt-auto.automount && ls /mnt/auto")
     add = "sanctum site add-pool own --path /mnt/own/pool"
     assert "--nfs-sync" in run(guest, f"! {add}")
     run(guest, f"test ! -e /srv/nfs/pool && {add} --nfs-sync && test -f /srv/nfs/pool/.sanctum-pool")
 
 
+def stores_writes_during_a_shutdown(guest, boot):
+    """Returns the guest after its reboot."""
+    for name in OWN_MOUNTS:
+        run(guest, f"sanctum {SOCKET} lun create {TARGET}:{name} --size 8M --path /mnt/{name}/{name}.img --network 10.0.2.0/24")
+    guest.send("systemctl start late-writer && systemctl poweroff")
+    guest.process.wait(2 * SLOW)
+    guest = started(boot())
+    for name in OWN_MOUNTS:
+        run(guest, f"qemu-io -rU -f raw -c 'read -P 7 0 1M' /srv/nfs/{name}.img")
+    return guest
+
+
 @case(seconds=2400)
-def test_only_a_clean_reboot_keeps_the_pool_running(context):
+def test_reboots_with_pools_on_nfs(context):
     """The guest is its own NFS server."""
     needs_root()
     with fresh(context) as tree:
-        tree.apt("install", *tree.take(build(context, "0.1.0")), "udev", "dbus", "nfs-kernel-server")
+        tree.apt("install", *tree.take(build(context, "0.1.0")), "udev", "dbus", "nfs-kernel-server", "qemu-utils", "qemu-block-extra")
         furnish(tree)
         tree.place("/etc/nfs.conf").write_text("[nfsd]\nlease-time=15\ngrace-time=15\n")
+        tree.place("/etc/systemd/system/late-writer.service").write_text(LATE_WRITER)
         # A NAS outlasts this host's shutdown.
         tree.place("/etc/systemd/system/nfs-server.service.d").mkdir()
         tree.place("/etc/systemd/system/nfs-server.service.d/order.conf").write_text("[Unit]\nBefore=remote-fs-pre.target\nWants=remote-fs-pre.target\n")
@@ -65,16 +93,11 @@ def test_only_a_clean_reboot_keeps_the_pool_running(context):
             run(guest, "systemctl restart nfs-server")
             stops_and_resumes(guest, "the NFS server has restarted")
 
-            guest.send("systemctl poweroff")
-            guest.process.wait(SLOW)
-            guest = started(boot())
-            is_watched(guest)
-
-            guest = started(boot())
+            guest = stores_writes_during_a_shutdown(guest, boot)
             stops_and_resumes(guest, "this host has restarted")
 
-            guest.send(f"sanctum {SOCKET} pool set nas --nfs-sync true && systemctl poweroff")
-            guest.process.wait(SLOW)
-            guest = started(boot())
+            run(guest, f"sanctum {SOCKET} pool set nas --nfs-sync true")
             guest.until(f"! ls {STAMP}", SLOW)
+            guest = started(boot())
+            wait.until("the pools are healthy", lambda: not pool_checks(guest), SLOW, step=1)
             run(guest, f"! ls {STAMP.replace('restart-stamp', 'lost-writes')}")

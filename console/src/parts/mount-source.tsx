@@ -69,5 +69,5 @@ export function useShareFields() {
 /** The texts of the box that confirms a pool's NFS export option. */
 export const NFS_SYNC = {
   label: "The pool is on an NFS export with the option sync",
-  help: "An async export loses acknowledged writes when the NAS loses power. Without this confirmation, a pool on NFS is refused, or stops when the NAS restarts.",
+  help: "An async export loses acknowledged writes when the NAS loses power. Without this confirmation, a pool on NFS is refused, or stops when the NAS or the SAN host restarts.",
 };

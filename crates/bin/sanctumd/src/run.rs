@@ -176,14 +176,7 @@ async fn stop_services(app: &App) -> Result<(), Problem> {
         }
         monitoring::history::close(&app.usage).await;
     };
-    let limit = tokio::time::sleep(limits::STOP_TIME_MAX);
-    let (stopped, ()) = tokio::join!(app.stop(StopBounds::default()), others);
-    // This follows the last write to a pool, and gets the time that is left.
-    tokio::select! {
-        () = san_ops::allow_reboot(app) => {}
-        () = limit => tracing::warn!("no time is left to wait for NFS servers; a reboot stops the pools without confirmed `sync`"),
-    }
-    stopped
+    tokio::join!(app.stop(StopBounds::default()), others).0
 }
 
 /// Serves; an error may be what had not ended at the stop.

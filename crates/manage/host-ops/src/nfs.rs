@@ -51,8 +51,8 @@ pub struct Statistics {
     /// Rises when the server has restarted, or has forgotten this client after an outage.
     ///
     /// It counts the client's `RECLAIM_COMPLETE` requests (RFC 8881, 18.51). NFS before 4.1 has none, so there it counts
-    /// connections, and also rises after a network outage.
-    pub reclaims: u64,
+    /// connections, and also rises after a network outage. UDP has no connections either, and gives `None`.
+    pub reclaims: Option<u64>,
 }
 
 impl Statistics {
@@ -71,8 +71,11 @@ impl Statistics {
             rest.split_whitespace().next()?.parse::<u64>().ok()
         };
         // The fields after the transport's name are the port, the binds and the connects.
-        let connects = section.lines().filter_map(|line| {
-            let (transport, fields) = line.strip_prefix("\txprt:\t")?.split_once(' ')?;
+        let transports = section
+            .lines()
+            .filter_map(|line| line.strip_prefix("\txprt:\t"));
+        let connects = transports.map(|line| {
+            let (transport, fields) = line.split_once(' ')?;
             let connects = fields.split(' ').nth(2).filter(|_| transport != "udp")?;
             connects.parse::<u64>().ok()
         });
@@ -80,7 +83,7 @@ impl Statistics {
         Some(Self {
             mounted_at: now.saturating_sub(number("\tage:")?),
             reclaims: match has_sessions {
-                true => number("RECLAIM_COMPLETE:")?,
+                true => Some(number("RECLAIM_COMPLETE:")?),
                 false => connects.sum(),
             },
         })
@@ -158,12 +161,22 @@ mod tests {
     fn a_mount_has_only_its_own_statistics() {
         let statistics = "device systemd-1 mounted on /a with fstype autofs\n\
                           device old:/v3 mounted on /old with fstype nfs statvers=1.1\n\topts:\trw,vers=3,hard\n\tage:\t90\n\txprt:\ttcp 700 1 4 0 9\n\txprt:\ttcp 701 1 1 0 9\n\t       WRITE: 9 9 0\n\
+                          device old:/v3 mounted on /udp with fstype nfs statvers=1.1\n\topts:\trw,vers=3,proto=udp\n\tage:\t90\n\txprt:\tudp 703 1 4 4 0\n\
                           device nas:/a mounted on /a with fstype nfs4 statvers=1.1\n\topts:\trw,vers=4.2,hard\n\tage:\t40\n\txprt:\ttcp 702 1 9 0 9\n\tRECLAIM_COMPLETE: 2 3 0\n\
                           device nas:/b mounted on /a/b with fstype nfs4 statvers=1.1\n\topts:\trw,vers=4.1,hard\n\tage:\t0\n\tRECLAIM_COMPLETE: 7 7 0\n";
-        let found = ["/a", "/a/b", "/old", "/none"].map(|point| {
+        let found = ["/a", "/a/b", "/old", "/udp", "/none"].map(|point| {
             Statistics::parse(statistics, point, 100).map(|it| (it.mounted_at, it.reclaims))
         });
-        assert_eq!(found, [Some((60, 2)), Some((100, 7)), Some((10, 5)), None]);
+        assert_eq!(
+            found,
+            [
+                Some((60, Some(2))),
+                Some((100, Some(7))),
+                Some((10, Some(5))),
+                Some((10, None)),
+                None
+            ]
+        );
     }
 
     #[test]

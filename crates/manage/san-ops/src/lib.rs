@@ -30,7 +30,7 @@ mod tests;
 
 pub use outcome::resume_tasks;
 pub use pools::check_not_pooled;
-pub use pools::nfs::{allow_reboot, lost_images};
+pub use pools::nfs::lost_images;
 pub use state::SanOps;
 
 pub use self::health::protection;

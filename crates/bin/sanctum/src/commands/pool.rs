@@ -227,7 +227,7 @@ fn warn(context: &Context, pool: &PoolView) {
     };
     capacity::warn(context, pool.error.as_deref().or(warning));
     let unconfirmed = format!(
-        "an `async` NFS export loses acknowledged writes when the NAS loses power, and an NFS client cannot detect `async`. Set `sync` on the NAS, then run `sanctum pool set {} --nfs-sync true`. Until then, a restart of the NAS stops the pool",
+        "an `async` NFS export loses acknowledged writes when the NAS loses power, and an NFS client cannot detect `async`. Set `sync` on the NAS, then run `sanctum pool set {} --nfs-sync true`. Until then, a restart of the NAS or of this host stops the pool",
         pool.name
     );
     capacity::warn(

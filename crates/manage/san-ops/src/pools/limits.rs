@@ -16,8 +16,5 @@ pub(super) const CLONE_WAIT: Duration = Duration::from_secs(60);
 pub(super) const DELETE_WAIT: Duration = Duration::from_secs(20);
 /// Time between measurements for health checks and metrics.
 pub(super) const MONITOR_INTERVAL: Duration = Duration::from_secs(4);
-/// How long an `async` NFS server may hold a write in memory. Linux writes it back after 30 to 35 s, and then commits its
-/// journal within 5 s.
-pub(super) const NFS_WRITE_BACK: Duration = Duration::from_secs(45);
 /// Usage of a quota that is a warning, in percent.
 pub(super) const QUOTA_WARNING: u128 = 90;

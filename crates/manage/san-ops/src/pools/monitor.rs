@@ -96,7 +96,7 @@ fn checks(pool: &PoolView) -> Vec<HealthCheck> {
     if pool.nfs_sync == Some(false) {
         let message = format!("the NFS export of pool {name} may be `async`");
         checks.push(HealthCheck::new(Warning, "pool-sync-unconfirmed", name, message)
-            .cause(format!("{}. Until `sync` is confirmed, a restart of the NAS stops the pool", nfs::ASYNC_RISK))
+            .cause(format!("{}. Until `sync` is confirmed, a restart of the NAS or of this host stops the pool", nfs::ASYNC_RISK))
             .remedy(format!("set the export option `sync` on the NAS, then run `sanctum pool set {name} --nfs-sync true` on the SAN")));
     }
     let Some(quota) = pool.quota else {

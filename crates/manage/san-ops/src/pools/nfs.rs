@@ -18,7 +18,6 @@ use san_config::pool::Pool;
 
 pub(crate) use self::records::Records;
 use self::records::{COUNTERS, Watch, create};
-use super::limits;
 use crate::SanOps;
 
 pub(super) const ASYNC_RISK: &str = "an `async` export loses acknowledged writes when the NAS loses power, and an NFS client cannot detect `async`";
@@ -52,36 +51,6 @@ pub(super) async fn watch(ops: &SanOps, pool: &Pool) {
         // The monitor reports a failure.
         drop(inspect(ops, pool, Watch::On).await);
     }
-}
-
-/// If this host is shutting down, lets it return without stopping the pools whose NFS server stays up for
-/// [`limits::NFS_WRITE_BACK`]. Takes at most 20 s more than that.
-#[boxed::future]
-pub async fn allow_reboot(ops: &SanOps) {
-    let Ok(current) = ops.current() else { return };
-    let (mut pools, data_dir) = (
-        current.document.iscsi.pools.clone(),
-        ops.data_dir().path().to_owned(),
-    );
-    // A pool that was just confirmed may still be watched.
-    let watched = ops.look(move |_| {
-        pools.retain(|pool| Records::new(&data_dir, &pool.id).is_watched());
-        Ok(pools)
-    });
-    let watched = watched.await.unwrap_or_default();
-    if watched.is_empty() || !node::is_host_stopping().await {
-        return;
-    }
-    tracing::info!(
-        "waiting for the NFS servers of pools without confirmed `sync` to store their last writes"
-    );
-    tokio::time::sleep(limits::NFS_WRITE_BACK).await;
-    let mut checks = boxed::JoinSet::new();
-    for pool in watched {
-        let ops = ops.clone();
-        checks.spawn(async move { drop(inspect(&ops, &pool, Watch::UntilReboot).await) });
-    }
-    while checks.join_next().await.is_some() {}
 }
 
 /// Raises the counter of a pool on NFS, and checks the mount, whose options can change after the pool's creation.

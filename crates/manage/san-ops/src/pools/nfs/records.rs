@@ -5,8 +5,8 @@
 //! The copy also shows that the directory belongs to this SAN, and not to one that is off.
 //!
 //! A surviving counter does not prove that the disks' writes survived. So unless an administrator has confirmed `sync`,
-//! a restart of the server counts as a loss. A crash of this host or a remount does too, because it hides such a restart.
-//! The disks check for a restart before each reply, so no guest works on top of lost writes.
+//! a restart of the server counts as a loss. A reboot of this host, a remount and NFS over UDP do too, because they hide
+//! such a restart. The disks check for a restart before each reply, so no guest works on top of lost writes.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -24,7 +24,8 @@ const COUNTER_FILES: u64 = 16;
 const OLD_COUNTER: &str = "the NFS server returned old data: it restarted with an `async` export or a volatile cache, or its volume was rolled back";
 const SERVER_RESTART: &str =
     "the NFS server has restarted, and no administrator had confirmed that the export has `sync`";
-const HOST_RESTART: &str = "this host has restarted before the SAN could wait for the NFS server to store its last writes, and no administrator had confirmed that the export has `sync`";
+const HOST_RESTART: &str = "this host has restarted, which hides a restart of the NFS server, and no administrator had confirmed that the export has `sync`";
+const UDP: &str = "the export is mounted over UDP, which hides a restart of the NFS server, and no administrator had confirmed that it has `sync`";
 const REMOUNT: &str = "the export was unmounted or mounted again, and no administrator had confirmed that it has `sync`";
 const DAMAGED: &str = "the record of the NFS server's restarts is damaged, and no administrator had confirmed that the export has `sync`";
 
@@ -33,8 +34,6 @@ const DAMAGED: &str = "the record of the NFS server's restarts is damaged, and n
 pub(super) enum Watch {
     Off,
     On,
-    /// The data path has stopped, and the server has had time to store its writes, so the next reboot hides no loss.
-    UntilReboot,
 }
 
 /// What a restart of this host or of the server changes.
@@ -43,14 +42,20 @@ struct Stamp {
     boot: String,
     mount_point: String,
     mount: Statistics,
-    may_reboot: bool,
 }
 
-/// What has happened since a stamp was written.
-enum Change {
-    None,
-    Harmless,
-    Loss(&'static str),
+impl Stamp {
+    fn restart(&self, boot: &str, mount: Option<Statistics>) -> Option<&'static str> {
+        match mount {
+            _ if self.boot != boot => Some(HOST_RESTART),
+            Some(now) if !now.is_same_mount(&self.mount) => Some(REMOUNT),
+            Some(now) if now.reclaims.is_none() => Some(UDP),
+            Some(now) if now.reclaims != self.mount.reclaims => Some(SERVER_RESTART),
+            // After a lazy unmount, open images keep working, but restarts cannot be seen.
+            None if !self.mount_point.is_empty() => Some(REMOUNT),
+            _ => None,
+        }
+    }
 }
 
 /// The files of a pool in the data directory.
@@ -90,7 +95,6 @@ impl Records {
     pub(super) fn update(&self, directory: &Path, watch: Watch) -> io::Result<()> {
         let local = open(&self.counter, OFlags::empty())?;
         match local.try_lock() {
-            Err(TryLockError::WouldBlock) if watch == Watch::UntilReboot => local.lock()?,
             Err(TryLockError::WouldBlock) if watch == Watch::On && !self.is_watched() => {
                 local.lock()?
             }
@@ -98,22 +102,20 @@ impl Records {
             locked => locked?,
         }
         // A full export must not keep its restarts from being watched.
-        let counted = self.count(directory, &local, watch);
+        let counted = counter_files(directory).and_then(|files| self.count(&local, files));
         // A restart after the check must not become part of the new stamp.
         let mount_point = host_ops::nfs::mount_point(directory)?;
         let stamp = Stamp {
             boot: boot_id()?,
             mount: Statistics::of(&mount_point)?.unwrap_or_default(),
             mount_point,
-            may_reboot: watch == Watch::UntilReboot && counted.is_ok(),
         };
         self.check_restart()?;
         if watch == Watch::Off || self.loss.exists() {
             remove(&self.stamp)?;
-        } else if (self.read_stamp()?).is_none_or(|old| {
-            (old.may_reboot, old.mount_point.is_empty())
-                != (stamp.may_reboot, stamp.mount_point.is_empty())
-        }) {
+        } else if (self.read_stamp()?)
+            .is_none_or(|old| old.mount_point.is_empty() != stamp.mount_point.is_empty())
+        {
             replace(&self.stamp, &serde_json::to_vec(&stamp)?)?;
         }
         counted
@@ -121,10 +123,11 @@ impl Records {
 
     /// Records a loss after a watched restart. Does not wait for the server.
     pub(super) fn check_restart(&self) -> io::Result<()> {
-        match self.change()? {
-            Change::None => return Ok(()),
-            Change::Loss(cause) if !self.loss.exists() => self.record_loss(cause)?,
-            Change::Loss(_) | Change::Harmless => {}
+        let Some(cause) = self.restart()? else {
+            return Ok(());
+        };
+        if !self.loss.exists() {
+            self.record_loss(cause)?;
         }
         remove(&self.stamp)
     }
@@ -132,30 +135,18 @@ impl Records {
     /// Whether a loss is recorded or about to be. Writes nothing, and does not wait for the server.
     pub(super) fn is_lost(&self) -> bool {
         // A loss is recorded before its stamp is removed, so the order matters.
-        let is_restarted =
-            self.is_watched() && matches!(self.change(), Ok(Change::Loss(_)) | Err(_));
+        let is_restarted = self.is_watched() && !matches!(self.restart(), Ok(None));
         is_restarted || self.loss.exists()
     }
 
-    fn change(&self) -> io::Result<Change> {
-        let stamp = match self.read_stamp() {
-            Ok(Some(stamp)) => stamp,
-            Ok(None) => return Ok(Change::None),
-            Err(error) if error.raw_os_error().is_none() => return Ok(Change::Loss(DAMAGED)),
-            Err(error) => return Err(error),
-        };
-        let hiding = |cause| match stamp.may_reboot {
-            true => Change::Harmless,
-            false => Change::Loss(cause),
-        };
-        Ok(match Statistics::of(&stamp.mount_point)? {
-            _ if stamp.boot != boot_id()? => hiding(HOST_RESTART),
-            Some(now) if !now.is_same_mount(&stamp.mount) => hiding(REMOUNT),
-            Some(now) if now.reclaims != stamp.mount.reclaims => Change::Loss(SERVER_RESTART),
-            // After a lazy unmount, open images keep working, but restarts cannot be seen.
-            None if !stamp.mount_point.is_empty() => hiding(REMOUNT),
-            _ => Change::None,
-        })
+    /// Why the server may have restarted since the stamp was written.
+    fn restart(&self) -> io::Result<Option<&'static str>> {
+        match self.read_stamp() {
+            Ok(Some(stamp)) => Ok(stamp.restart(&boot_id()?, Statistics::of(&stamp.mount_point)?)),
+            Ok(None) => Ok(None),
+            Err(error) if error.raw_os_error().is_none() => Ok(Some(DAMAGED)),
+            Err(error) => Err(error),
+        }
     }
 
     fn read_stamp(&self) -> io::Result<Option<Stamp>> {
@@ -174,17 +165,7 @@ impl Records {
         replace(&self.loss, cause.as_bytes())
     }
 
-    fn count(&self, directory: &Path, local: &File, watch: Watch) -> io::Result<()> {
-        let counters = directory.join(COUNTERS);
-        std::fs::create_dir(&counters).or_else(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => Ok(()),
-            _ => Err(error),
-        })?;
-        // The client's cache would hide a loss.
-        let file_of = |value: u64| {
-            let name = (value % COUNTER_FILES).to_string();
-            open(&counters.join(name), OFlags::DIRECT)
-        };
+    fn count(&self, local: &File, file_of: impl Fn(u64) -> io::Result<File>) -> io::Result<()> {
         let acknowledged = read(local)?;
         let stored = match acknowledged {
             // A new count must exceed the values that an earlier one has left.
@@ -192,20 +173,36 @@ impl Records {
                 .try_fold(0, |most, at| io::Result::Ok(read(&file_of(at)?)?.max(most)))?,
             _ => read(&file_of(acknowledged)?)?,
         };
+        let next = stored.max(acknowledged).saturating_add(1);
+        let (remote, next) = (file_of(next)?, Block::of(next));
+        let write = |file: &File| {
+            file.write_all_at(&next.0, 0)?;
+            file.sync_data()
+        };
         if stored < acknowledged {
             self.record_loss(OLD_COUNTER)?;
         }
-        // The server may lose power soon after this host.
-        if watch == Watch::UntilReboot {
-            return Ok(());
+        write(&remote)?;
+        // If the server restarted after the first read, the client has repeated this write, but not the previous one.
+        if stored >= acknowledged && read(&file_of(acknowledged)?)? < acknowledged {
+            self.record_loss(OLD_COUNTER)?;
         }
-        let next = stored.max(acknowledged).saturating_add(1);
-        let (remote, next) = (file_of(next)?, Block::of(next));
-        [&remote, local].iter().try_for_each(|file| {
-            file.write_all_at(&next.0, 0)?;
-            file.sync_data()
-        })
+        write(local)
     }
+}
+
+/// Returns a function that opens the server's file for a value of the counter.
+fn counter_files(directory: &Path) -> io::Result<impl Fn(u64) -> io::Result<File>> {
+    let counters = directory.join(COUNTERS);
+    std::fs::create_dir(&counters).or_else(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => Ok(()),
+        _ => Err(error),
+    })?;
+    Ok(move |value: u64| {
+        let name = (value % COUNTER_FILES).to_string();
+        // The client's cache would hide a loss.
+        open(&counters.join(name), OFlags::DIRECT)
+    })
 }
 
 #[repr(align(4096))]
@@ -309,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reboot_is_a_loss_only_if_it_was_watched_and_the_service_did_not_stop() {
+    fn a_reboot_is_a_loss_only_if_it_was_watched() {
         let place = tempfile::tempdir().unwrap();
         let records = Records::new(place.path(), "1");
         let loss_after_reboot = |before, after| {
@@ -323,8 +320,6 @@ mod tests {
             assert_eq!(loss_after_reboot(Watch::On, after).unwrap(), HOST_RESTART);
             assert!(!records.is_watched(), "the resumed pool would stop again");
         }
-        assert_eq!(loss_after_reboot(Watch::UntilReboot, Watch::On), None);
-        assert!(records.is_watched());
         assert_eq!(loss_after_reboot(Watch::Off, Watch::On), None);
     }
 
@@ -346,12 +341,39 @@ mod tests {
     }
 
     #[test]
-    fn the_last_check_before_a_reboot_writes_nothing_to_the_server() {
+    fn a_mount_that_cannot_show_restarts_is_a_loss() {
+        for (reclaims, cause) in [(Some(1), None), (None, Some(UDP))] {
+            let mount = Statistics {
+                mounted_at: 9,
+                reclaims,
+            };
+            let (boot, mount_point) = ("1".to_owned(), "/mnt".to_owned());
+            let stamp = Stamp {
+                boot,
+                mount_point,
+                mount,
+            };
+            assert_eq!(stamp.restart("1", Some(mount)), cause);
+        }
+    }
+
+    #[test]
+    fn a_value_that_is_lost_while_the_next_is_written_is_a_loss() {
         let place = tempfile::tempdir().unwrap();
         let records = Records::new(place.path(), "1");
-        records.update(place.path(), Watch::On).unwrap();
-        records.update(place.path(), Watch::UntilReboot).unwrap();
-        assert_eq!(read(&File::open(&records.counter).unwrap()).unwrap(), 1);
+        records.update(place.path(), Watch::Off).unwrap();
+        let file_of = counter_files(place.path()).unwrap();
+        let restarting = |value| {
+            if value == 2 {
+                file_of(1)?.set_len(0)?;
+            }
+            file_of(value)
+        };
+        let local = open(&records.counter, OFlags::empty()).unwrap();
+        records.count(&local, restarting).unwrap();
+        assert_eq!(take_loss(&records).unwrap(), OLD_COUNTER);
+        records.update(place.path(), Watch::Off).unwrap();
+        assert_eq!(take_loss(&records), None);
     }
 
     #[test]
