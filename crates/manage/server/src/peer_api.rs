@@ -88,7 +88,9 @@ fn cluster_routes(routes: Routes) -> Routes {
         .on(route::LEAVE, leave)
         .on(route::REACH, reach)
         .on(route::LOGIN, |call, disk| async move {
-            Ok(call.node()?.logs_in(&disk).await)
+            let node = call.node()?;
+            call.once(Box::pin(async move { node.logs_in(&disk).await }))
+                .await
         })
         .on(route::INSPECT, |call, request| async move {
             Ok(call.node()?.inspect_local(&request).await)
@@ -111,10 +113,10 @@ fn management_routes(routes: Routes) -> Routes {
     routes
         .on(::peer_api::VALIDATE_GUEST, |call, request| async move {
             call.token(Purpose::Validate, true)?;
-            validator::perform(&call.app.validator, request).await
+            validate(call, request).await
         })
         .on(::peer_api::VALIDATE, |call, request| async move {
-            validator::perform(&call.app.validator, request).await
+            validate(call, request).await
         })
         .on(::peer_api::STATUS, status)
         .on(::peer_api::LOG, |call, seconds| async move {
@@ -168,6 +170,13 @@ fn management_routes(routes: Routes) -> Routes {
             let history = call.app.usage.of_local_vm(&query.uuid, query.range);
             Ok(history.points)
         })
+}
+
+/// Copies of a request would end each other's iSCSI sessions.
+async fn validate(call: Call, request: validation::Request) -> Result<validation::Answer, Problem> {
+    let app = call.app.clone();
+    let work = async move { validator::perform(&app.validator, request).await };
+    call.once(Box::pin(work)).await?
 }
 
 async fn in_time(request: Request, next: Next) -> Result<Response, Failed> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
-use initiator::{AttachError, Chap, Discovery, Initiator, Isid, Login, LunFound, Portal};
+use initiator::{Chap, Discovery, Initiator, Isid, Login, LunFound, Portal};
 
 use super::Trouble;
 use crate::limits;
@@ -82,7 +82,7 @@ pub(super) async fn look(
             let isid = Isid::from_seed(format!("validation {target} {address}").as_bytes());
             let login = login(name, &target, &[address], isid, account);
             async move {
-                let units = units_behind(initiator, &login).await;
+                let units = initiator.report_luns(&login).await;
                 let units = units.map(|units| wanted(units, source.lun));
                 PortalSeen {
                     address,
@@ -96,17 +96,6 @@ pub(super) async fn look(
         });
     }
     Ok(seen)
-}
-
-/// Tries twice if the first attempt fails early, because an array under load may drop a session.
-async fn units_behind(initiator: &Initiator, login: &Login) -> Result<Vec<LunFound>, AttachError> {
-    let begin = tokio::time::Instant::now();
-    match initiator.report_luns(login).await {
-        Err(AttachError::Timeout { .. }) if begin.elapsed() < limits::ATTACH_TIME => {
-            initiator.report_luns(login).await
-        }
-        units => units,
-    }
 }
 
 /// Marks a portal as failed if a LUN is ready only through other portals, as on a gateway that is cut off.
@@ -145,31 +134,4 @@ fn unit(found: LunFound) -> Option<UnitSeen> {
         size,
         block,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_dropped_session_is_tried_once_more() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let portals = [listener.local_addr().unwrap()];
-        let (name, isid) = ("iqn.2026-11.test:a", Isid::from_seed(b"test"));
-        let login = login(name, name, &portals, isid, None);
-        let initiator = Initiator::start(&initiator::Options::default()).unwrap();
-        let mut sessions = 0;
-        let dropping = async {
-            while listener.accept().await.is_ok() {
-                sessions += 1;
-            }
-        };
-        tokio::select! {
-            units = units_behind(&initiator, &login) => assert!(units.is_err()),
-            () = dropping => {}
-        }
-        assert_eq!(sessions, 2);
-    }
 }
