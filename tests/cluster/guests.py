@@ -25,8 +25,10 @@ from harness.runner import expect
 BRIDGE = "guests"
 #: What Debian 12's QEMU has, and later ones.
 KIND = "pc-q35-7.2"
-_SECTOR = 512
-#: In 16-bit code. Reads sector 1 into 0x8000; then counts its first 32 bits up and writes it back, 200 times a second.
+#: Writes per second. The fast rate is for pauses and races, and occupies about half a processor.
+SLOW_WRITES, FAST_WRITES = 25, 200
+_SECTOR, _TIMER_HERTZ = 512, 1193182
+#: In 16-bit code. Reads sector 1 into 0x8000; then counts its first 32 bits up and writes it back, at each tick of the timer.
 _CODE = bytes.fromhex(
     # Copies the BIOS segment 0xe000 onto itself, so that QEMU drops the code that it translated there. This makes
     # BIOS calls a third cheaper.
@@ -35,7 +37,7 @@ _CODE = bytes.fromhex(
     "8816 807c"  # [0x7c80] = dl: the drive that this was read from
     "b442 be707c 8a16807c cd13 72f3"  # int 13h, function 42h, what 0x7c70 says; again while it fails
     "66ff060480"  # [0x8004] += 1: it was started
-    "b036 e643 b04e e640 b017 e640"  # the timer: every 5966 of its 1193182 steps a second
+    "b036 e643 b04e e640 b017 e640"  # sets the timer's divisor, which `boot_sector` replaces
     "66ff060080"  # [0x8000] += 1
     "b80043 be707c 8a16807c cd13 72f2"  # function 43h, writes it; again while it fails
     "bafd03 ec b2f8 a801"  # dx = 0x3f8, the serial line; was something typed there?
@@ -52,9 +54,11 @@ SAID = "GHIJKLMNOPQRSTUV"
 _PACKET = struct.pack("<BxHHHQ", 16, 1, 0x8000, 0, 1)
 
 
-def boot_sector() -> bytes:
+def boot_sector(rate: int = SLOW_WRITES) -> bytes:
     """The first sector of the guest's disk."""
-    return (_CODE.ljust(0x70, b"\0") + _PACKET).ljust(_SECTOR - 2, b"\0") + b"\x55\xaa"
+    low, high = round(_TIMER_HERTZ / rate).to_bytes(2, "little")
+    code = _CODE.replace(bytes.fromhex("b04e e640 b017"), bytes([0xB0, low, 0xE6, 0x40, 0xB0, high]))
+    return (code.ljust(0x70, b"\0") + _PACKET).ljust(_SECTOR - 2, b"\0") + b"\x55\xaa"
 
 
 def definition(disk: str = "", *, number: int = 0, memory: int = 64, kind: str = KIND, model: str = "qemu64") -> str:
@@ -99,16 +103,16 @@ def owner(place: Site, name: str, by: Machine | None = None) -> Machine:
 class Counter:
     """Watches the number on a disk, where the SAN keeps it."""
 
-    def __init__(self, place: Site, disk: str | Path, pace: float = 0.005) -> None:
+    def __init__(self, place: Site, disk: str | Path, rate: int = FAST_WRITES) -> None:
         """`disk` is a device of the SAN, or the path of an image."""
         self._file = os.open(disk if isinstance(disk, Path) else image_of(place, disk), os.O_RDWR)
-        self._pace = pace
+        self._pace = 1 / rate
         self.last, self.starts, self.longest, self._changed = 0, 0, 0.0, time.monotonic()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self.trouble = ""
         # The disk becomes one that a machine starts from.
-        os.pwrite(self._file, boot_sector() + bytes(_SECTOR), 0)
+        os.pwrite(self._file, boot_sector(rate) + bytes(_SECTOR), 0)
         os.fsync(self._file)
 
     def look(self) -> int:

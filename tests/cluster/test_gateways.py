@@ -12,7 +12,7 @@ from pathlib import Path
 from cluster import ledger
 from cluster.clustered import install_writer, is_whole, sanctum, status
 from cluster.gateways import SECONDS, Gateways, gateway_site
-from cluster.guests import add_machine, boot_sector, definition, owner
+from cluster.guests import FAST_WRITES, add_machine, boot_sector, definition, owner
 from cluster.machine import Machine
 from cluster.site import ROLE, Site
 from guest.setting import debian_kernel
@@ -106,7 +106,7 @@ def test_a_vm_runs_and_migrates_while_a_gateway_is_dead(context: Context) -> Non
     with gateway_site(context) as gateways:
         place, (dead, survivor), guest = gateways.place, gateways.hosts, _Guest(gateways)
         keeper = _Keeper(context, gateways)
-        gateways.add_disk("vm", gateways.add_lun("vm", boot_sector()))
+        gateways.add_disk("vm", gateways.add_lun("vm", boot_sector(FAST_WRITES)))
         gateways.serve("vm", gateways.hosts)
         add_machine(place, "vm", definition("vm"))
         guest.keeps_running()

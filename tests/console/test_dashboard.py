@@ -9,7 +9,7 @@ import time
 from playwright.sync_api import Locator, expect
 
 from cluster.clustered import add_disk, sanctum
-from cluster.guests import BRIDGE, Counter, add_machine, definition, form_for_machines
+from cluster.guests import BRIDGE, SLOW_WRITES, Counter, add_machine, definition, form_for_machines
 from cluster.site import MACHINE_PORT, NETS, PRIVATE, PUBLIC, STORAGE
 from cluster.site import site as hosts
 from console.dashboard import clears_check, shows_check
@@ -144,7 +144,7 @@ def test_long_the_diagram_follows_a_cluster(context: Context) -> None:
         sanctum(first, "host", "console", address)
         add = ["user", "add", "anna", "--role", "administrator", "--password-stdin"]
         first.run([str(first.programs / "sanctum"), *add], stdin=f"{PASSWORD}\n")
-        with Counter(place, "mail"), browsers(place.client, context.directory, f"https://{address}") as people:
+        with Counter(place, "mail", SLOW_WRITES), browsers(place.client, context.directory, f"https://{address}") as people:
             add_machine(place, "mail", definition("mail"))
             window = people.window("anna")
             window.open("/machines/mail")

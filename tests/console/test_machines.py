@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from cluster.clustered import add_disk, ask, form, role, sanctum
-from cluster.guests import BRIDGE, SAID, Counter, add_machine, definition
+from cluster.guests import BRIDGE, SAID, SLOW_WRITES, Counter, add_machine, definition
 from cluster.machine import Machine
 from cluster.site import MACHINE_PORT, PUBLIC, Site
 from cluster.site import site as hosts
@@ -59,7 +59,7 @@ def test_a_machine_is_made_shown_and_moved(context: Context) -> None:
         add = ["user", "add", "anna", "--role", "administrator", "--password-stdin"]
         first.run([str(programs.directory() / "sanctum"), *add], stdin=f"{PASSWORD}\n")
         # Its guest says something on its serial line.
-        with Counter(place, "mail"), browsers(place.client, context.directory, at) as people:
+        with Counter(place, "mail", SLOW_WRITES), browsers(place.client, context.directory, at) as people:
             anna = people.window("anna")
             _create(anna, first)
             _talk(anna)

@@ -24,7 +24,13 @@ FLAGS = (
     "--disable-component-update", "--disable-sync",
 )  # fmt: skip
 #: What a page may take, in milliseconds.
-PATIENCE = 15_000
+PATIENCE = 30_000
+#: Without a GPU, an endless animation occupies a processor.
+_STOP_SPINNERS = """{
+    const sheet = new CSSStyleSheet();
+    sheet.replaceSync("*, ::before, ::after { animation-iteration-count: 1 !important }");
+    document.adoptedStyleSheets.push(sheet);
+}"""
 AXE = Path(__file__).resolve().parents[2] / "console/node_modules/axe-core/axe.min.js"
 
 
@@ -164,6 +170,7 @@ class Desk:
             color_scheme="dark" if dark else "light",
             reduced_motion="reduce",
         )
+        context.add_init_script(_STOP_SPINNERS)
         window = Window(context, self.at)
         if user:
             window.sign_in(user)

@@ -18,7 +18,7 @@ def until(what: str, condition: Callable[[], T | None], seconds: float = 10.0, s
     """Polls `condition` until it gives something true; fails after `seconds`, naming `what`.
 
     Without `step`, a slow condition is polled less often as the wait grows. Many conditions start a program, and
-    polling them without a pause would occupy a processor.
+    polling them without a pause would occupy a processor. After five seconds, a slow condition also stretches `step`.
     """
     start = time.monotonic()
     while True:
@@ -30,7 +30,8 @@ def until(what: str, condition: Callable[[], T | None], seconds: float = 10.0, s
         if now > start + seconds:
             raise TimedOut(f"not within {seconds:g} s: {what} (last seen: {value!r})")
         pause = max(0.02, min(10 * (now - asked), (now - start) / 5, start + seconds - now, 0.5))
-        time.sleep(pause if step is None else step)
+        rest = min(2 * (now - asked), (now - start - 5) / 5, start + seconds - now, 3.0)
+        time.sleep(max(rest, pause if step is None else step))
 
 
 def connectable(host: str, port: int) -> bool:

@@ -6,7 +6,7 @@ import contextlib
 import time
 
 from cluster.clustered import add_disk, is_whole, peek, sanctum
-from cluster.guests import BRIDGE, Counter, add_machine, definition, form_for_machines, what_is_wrong
+from cluster.guests import BRIDGE, SLOW_WRITES, Counter, add_machine, definition, form_for_machines, what_is_wrong
 from cluster.machine import Machine
 from cluster.scene import told
 from cluster.site import Site, site
@@ -38,7 +38,7 @@ def test_four_machines_leave_a_node(context: Context) -> None:
         counters = []
         for number, name in enumerate(NAMES):
             add_disk(place, name)
-            counters.append(ends.enter_context(Counter(place, name, 0.02)))
+            counters.append(ends.enter_context(Counter(place, name, SLOW_WRITES)))
             add_machine(place, name, definition(name, number=number, memory=32))
         for counter in counters:
             counter.goes_on()

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from cluster.guests import boot_sector
+from cluster.guests import FAST_WRITES, boot_sector
 from harness import isolation
 from perf.report import OURS, Measure, Section, in_turn
 from perf.san import load as loads
@@ -90,7 +90,7 @@ def resync(_directory: Path, _charts: Path, _rounds: int) -> Section:
     with tempfile.TemporaryDirectory(prefix="sanctum-bench-") as directory, office(Path(directory)) as site:
         away, host = site.build(size=1 << 40)
         # Without its wait for the timer.
-        create_vm(host, "web", image=boot_sector().replace(bytes.fromhex("fbf4"), bytes.fromhex("fb90")).ljust(1 << 20, b"\0"))
+        create_vm(host, "web", image=boot_sector(FAST_WRITES).replace(bytes.fromhex("fbf4"), bytes.fromhex("fb90")).ljust(1 << 20, b"\0"))
         place("web", host, host)
         with Guest(host.machine, "web") as guest:
             time.sleep(2 * _SECONDS)  # The interval that is measured.

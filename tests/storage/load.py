@@ -91,12 +91,10 @@ def writer(office: Office, name: str, node: Host, owner: Host) -> Ledger:
 
 
 def guest_image() -> bytes:
-    """The counting guest, at 18 writes a second. It halts at its first I/O error."""
-    sector = boot_sector()
-    for old, new in (("b017e640", "b0ffe640"), ("cd1372f2", "cd1372fe")):
-        assert sector.count(bytes.fromhex(old)) == 1
-        sector = sector.replace(bytes.fromhex(old), bytes.fromhex(new))
-    return sector.ljust(1 << 20, b"\0")
+    """The counting guest, at 19 writes a second. It halts at its first I/O error."""
+    sector, retry = boot_sector(19), bytes.fromhex("cd1372f2")
+    assert sector.count(retry) == 1
+    return sector.replace(retry, bytes.fromhex("cd1372fe")).ljust(1 << 20, b"\0")
 
 
 def create_vm(host: Host, name: str, pool: str = POOL, image: bytes = b"") -> None:

@@ -3,7 +3,7 @@
 import shutil
 
 from cluster.clustered import add_disk, ask, form, is_whole, role, sanctum, status, token
-from cluster.guests import BRIDGE, Counter, add_machine, boot_sector, definition
+from cluster.guests import BRIDGE, SLOW_WRITES, Counter, add_machine, boot_sector, definition
 from cluster.judge import image_of
 from cluster.site import NETS, site
 from harness import wait
@@ -97,7 +97,7 @@ def test_long_one_backup_is_restored_twice(context):
             )
             wait.until("all roles run", lambda: is_whole(place), SECONDS, step=0.5)
             assert first.run(["cat", "/mnt/data/file"]).stdout.strip() == text
-            with Counter(place, "vm1") as counter:
+            with Counter(place, "vm1", SLOW_WRITES) as counter:
                 counter.goes_on()
 
 

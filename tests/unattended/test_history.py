@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from cluster.clustered import add_disk, peek, sanctum
-from cluster.guests import BRIDGE, Counter, add_machine, definition, form_for_machines, owner
+from cluster.guests import BRIDGE, SLOW_WRITES, Counter, add_machine, definition, form_for_machines, owner
 from cluster.machine import Machine
 from cluster.site import site as hosts
 from console.site import SAN, Site, site
@@ -72,7 +72,7 @@ def test_long_vm_history_continues_across_a_migration(context: Context) -> None:
         place.start_nodes()
         form_for_machines(place)
         add_disk(place, "guest")
-        with Counter(place, "guest") as counter:
+        with Counter(place, "guest", SLOW_WRITES) as counter:
             add_machine(place, "guest", definition("guest"))
             counter.goes_on()
             source = owner(place, "guest")

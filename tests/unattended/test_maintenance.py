@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Iterator
 
 from cluster.clustered import add_disk, ask, form, role, status
-from cluster.guests import BRIDGE, Counter, add_machine, definition
+from cluster.guests import BRIDGE, SLOW_WRITES, Counter, add_machine, definition
 from cluster.machine import Machine
 from cluster.scene import told
 from cluster.site import ROLE, Site, site
@@ -234,7 +234,7 @@ def test_long_a_vm_keeps_its_memory_through_host_shutdowns(context: Context) -> 
         add_disk(place, "guest")
         add_disk(place, "state", size=256 * MIB)
         state_disk = 'kind.machine.memory-on = "state"\n[resources.state]\nkind = { type = "disk", disk = "state" }\n'
-        with Counter(place, "guest") as counter:
+        with Counter(place, "guest", SLOW_WRITES) as counter:
             add_machine(place, "guest", definition("guest").replace("patience = 12", "patience = 60") + state_disk)
             counter.goes_on()
             assert "sanctum vm stop" in run(first, "resource stop guest system", 1)

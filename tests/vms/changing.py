@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from cluster.clustered import peek, sanctum
-from cluster.guests import boot_sector, form_for_machines, there_is
+from cluster.guests import SLOW_WRITES, boot_sector, form_for_machines, there_is
 from cluster.machine import Machine
 from cluster.scene import told
 from cluster.site import Site, site
@@ -49,20 +49,20 @@ def survivor(place: Site) -> Machine:
     return next(node for node in place.nodes if node.service)
 
 
-def write_counter(image: Path) -> None:
+def write_counter(image: Path, rate: int = SLOW_WRITES) -> None:
     """Writes the boot sector guest and the payload."""
     with image.open("r+b") as file:
-        file.write(boot_sector())
+        file.write(boot_sector(rate))
         file.seek(PAYLOAD_OFFSET)
         file.write(PAYLOAD)
         file.flush()
         os.fsync(file.fileno())
 
 
-def start_counter(place: Site, *options: str) -> None:
+def start_counter(place: Site, *options: str, rate: int = SLOW_WRITES) -> None:
     """Creates the boot sector guest on a disk in the pool `main`."""
     sanctum(place.nodes[0], "cluster", "disk", "create", DISK, "--size=256M", "--pool=main")
-    write_counter(disk_file(place, DISK))
+    write_counter(disk_file(place, DISK), rate)
     vm(place, "create", VM, f"--disk={DISK}", "--cpus=1", "--memory=32M", f"--nic={BRIDGE}", *options)
 
 

@@ -4,7 +4,7 @@ import json
 import shutil
 
 from cluster.clustered import ask, peek, role, sanctum, status, token
-from cluster.guests import boot_sector, owner
+from cluster.guests import FAST_WRITES, boot_sector, owner
 from cluster.test_disk_witness import HANG, digest, until
 from cluster.two_servers import set_witness
 from harness import wait
@@ -20,7 +20,7 @@ class CountingVm:
 
     def __init__(self, place):
         self.place, node = place, place.nodes[0]
-        (node.srv / "counter.raw").write_bytes(boot_sector().ljust(MIB, b"\0"))
+        (node.srv / "counter.raw").write_bytes(boot_sector(FAST_WRITES).ljust(MIB, b"\0"))
         until("the nodes report QEMU", lambda: all("machines" in one for one in status(node)["nodes"]))
         sanctum(node, "vm", "import", "vm", "/srv/counter.raw", "--memory=64M", "--cpus=1", "--bios", "--start", seconds=HANG)
         self.image = image_path(node, "vm-disk0")

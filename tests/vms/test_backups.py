@@ -12,7 +12,7 @@ import pytest
 from ceph.cluster import POOL
 from cluster.clustered import ask, form, sanctum, status, token
 from cluster.gateways import gateway_site
-from cluster.guests import boot_sector, owner
+from cluster.guests import FAST_WRITES, boot_sector, owner
 from cluster.site import site
 from harness import wait
 from harness.model import MIB
@@ -281,7 +281,7 @@ def test_long_snapshots_and_backups_on_ceph(context):
         sanctum(first, "pool", "create", "main", "--ceph-pool", POOL)
         sanctum(node, "cluster", "pool", "add", "main", "--san", token(first, "pool"))
         grant_repository(second, REPOSITORY)
-        (node.srv / "guest.img").write_bytes(boot_sector().ljust(8 * MIB, b"\0"))
+        (node.srv / "guest.img").write_bytes(boot_sector(FAST_WRITES).ljust(8 * MIB, b"\0"))
         # The boot disk is an RBD clone of a deleted template, whose second object the guest never writes.
         with (node.srv / "guest.img").open("r+b") as file:
             file.seek(6 * MIB)

@@ -7,6 +7,7 @@ import signal
 from pathlib import Path
 
 from cluster.clustered import add_disk, is_whole, peek, sanctum
+from cluster.guests import FAST_WRITES
 from cluster.judge import image_of
 from cluster.site import Site
 from harness import wait
@@ -56,7 +57,7 @@ def test_a_disk_moves_while_the_guest_writes(context: Context) -> None:
     with two_pools(context, "normal") as place:
         node = place.nodes[0]
         add_disk(place, DISK, size=256 * MIB)
-        changing.write_counter(image_of(place, DISK))
+        changing.write_counter(image_of(place, DISK), FAST_WRITES)
         vm(place, "create", VM, f"--disk={DISK}", "--cpus=1", "--memory=32M", f"--nic={BRIDGE}")
         assert f"kept as cluster disk {DISK}-old" in vm(place, "disk", "move", VM, DISK, "--pool=main")
         assert keeps_writing(place) == 1
@@ -86,7 +87,7 @@ def test_a_disk_moves_while_the_guest_writes(context: Context) -> None:
 @case(seconds=600)
 def test_long_a_move_survives_a_service_restart_at_each_step(context: Context) -> None:
     with two_pools(context) as place:
-        start_counter(place)
+        start_counter(place, rate=FAST_WRITES)
         pool = "main"
         for event in ("created", "ready", "STOP", "pending", "concluded", "RESUME"):
             owner, pool = settled(place), OTHER[pool]
@@ -100,7 +101,7 @@ def test_long_a_move_survives_a_service_restart_at_each_step(context: Context) -
 @case(seconds=600)
 def test_long_one_copy_counts_after_a_node_failure_at_each_step(context: Context) -> None:
     with two_pools(context, "normal") as place:
-        start_counter(place)
+        start_counter(place, rate=FAST_WRITES)
         pool = "main"
         for event in ("running", "ready", "pending", "concluded", "RESUME"):
             owner, boots = settled(place), keeps_writing(place, pool)
@@ -131,7 +132,7 @@ def test_long_one_copy_counts_after_a_node_failure_at_each_step(context: Context
 @case(seconds=400)
 def test_long_a_failed_destination_or_a_stop_ends_the_move(context: Context) -> None:
     with two_pools(context) as place:
-        start_counter(place)
+        start_counter(place, rate=FAST_WRITES)
         owner = settled(place)
         assert owner.node
         source = changing.process(owner, "sanctumd", "attach")

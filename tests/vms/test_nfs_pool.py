@@ -1,12 +1,14 @@
 """A pool on a SAN host's mount of Linux's own NFS server."""
 
 import re
+import subprocess
 from pathlib import Path
 
 from cluster.clustered import ask, form, sanctum, status
 from cluster.guests import BRIDGE, boot_sector, owner
 from cluster.scene import told
 from cluster.site import site
+from guest.host_side import DATA
 from harness import wait
 from harness.model import MIB
 from harness.runner import case
@@ -133,6 +135,20 @@ def stops_at_a_restart_with_nfs_4_0(nas, san, record, stamp):
     assert "the NFS server has restarted" in loss_check(san)
 
 
+def dies_with_unwritten_counter(nas, san):
+    """Linux writes the counter back every few seconds, and a power loss just after that leaves no trace."""
+    copy = nas.directory / "copy.img"
+    with nas.frozen():
+        acknowledged = int(san.run(f"busybox od -An -tx1 -N8 {DATA}/s/pool-*.counter").replace(" ", ""), 16)
+        subprocess.run(["cp", "--sparse=always", nas.image("export"), copy], check=True)
+        subprocess.run(["e2fsck", "-yE", "journal_only", copy], check=True, capture_output=True)
+        read = ["debugfs", "-R", f"cat export/pool/.sanctum-counters/{acknowledged % 16}", copy]
+        stored = int.from_bytes(subprocess.run(read, check=True, capture_output=True).stdout[:8])
+        if stored < acknowledged:
+            nas.guest.process.kill()
+    return stored < acknowledged
+
+
 def start_counter(place, san):
     """Returns a node."""
     place.start_nodes()
@@ -214,15 +230,9 @@ def test_a_pool_stops_when_its_async_export_loses_writes(context):
         sanctum(node, "vm", "pause", "idle", seconds=HANG)
         guests = [process(owner(place, name), "qemu-system-x86_64", f"guest={name}") for name in ("vm", "idle")]
         until("the guest counts", lambda: look()[0] > 0)
-
-        def counter():
-            return nas.run("cat /mnt/export/pool/.sanctum-counters/* | busybox md5sum")
-
         nas.run("sync")
-        for _ in range(3):
-            before = counter()
-            until("the counter rises", lambda before=before: counter() != before)
         assert not failing(san)
+        until("the NAS dies with the counter in memory", lambda: dies_with_unwritten_counter(nas, san))
         nas.power_off()
         nas.power_on()
         until("health reports the loss", lambda: "pool-lost-writes" in failing(san))
