@@ -45,7 +45,7 @@ def commit(node, name):
 @contextlib.contextmanager
 def counting_vm(pair):
     """A VM on the array. QEMU pauses it at an I/O error, so it counts only while there is none."""
-    with guests.Counter(pair.place, pair.served.image("system"), 0.05) as counter:
+    with guests.Counter(pair.place, pair.served.image("system")) as counter:
         add_disk(pair.place.nodes[0], pair.served, "system", portals=2)
         guests.add_machine(pair.place, "vm", guests.definition("system"))
         counter.goes_on(HANG)

@@ -64,7 +64,7 @@ def stores_writes_during_a_shutdown(guest, boot):
     guest.process.wait(2 * SLOW)
     guest = started(boot())
     for name in OWN_MOUNTS:
-        run(guest, f"qemu-io -rU -f raw -c 'read -P 7 0 1M' /srv/nfs/{name}.img")
+        run(guest, f"head -c 1M /dev/zero | tr '\\0' '\\7' | cmp -n 1M - /srv/nfs/{name}.img")
     return guest
 
 
@@ -96,8 +96,7 @@ def test_reboots_with_pools_on_nfs(context):
             guest = stores_writes_during_a_shutdown(guest, boot)
             stops_and_resumes(guest, "this host has restarted")
 
-            run(guest, f"sanctum {SOCKET} pool set nas --nfs-sync true")
-            guest.until(f"! ls {STAMP}", SLOW)
+            run(guest, f"sanctum {SOCKET} pool set nas --nfs-sync true && ! ls {STAMP}")
             guest = started(boot())
             wait.until("the pools are healthy", lambda: not pool_checks(guest), SLOW, step=1)
             run(guest, f"! ls {STAMP.replace('restart-stamp', 'lost-writes')}")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from cluster.clustered import ask, sanctum
-from cluster.guests import there_is
+from cluster.guests import FAST_WRITES, there_is
 from guest import newer_qemu
 from harness import programs, wait
 from machines.outside import give_newer_qemu
@@ -94,7 +94,7 @@ def test_long_qemu_survives_many_switches_under_load(context):
             context.cleanup.callback(busy.kill)
         for node in place.nodes:
             give_newer_qemu(node)
-        start_counter(place)
+        start_counter(place, rate=FAST_WRITES)
         for pool in ("other", "main") * 12:
             uses(place, "vhost-user")
             assert keeps_writing(place, OTHER[pool]) == 1

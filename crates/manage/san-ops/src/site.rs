@@ -137,7 +137,7 @@ pub async fn add_repository(ops: SanOps, cluster: String, shared: SharedReposito
             repositories: Some(pool.repositories),
             ..PoolChange::default()
         };
-        requests::pools::change(Admin::clone(&ops), pool.name, by.clone(), change).await?;
+        requests::pools::change(ops.clone(), pool.name, by.clone(), change).await?;
     }
     Ok(())
 }

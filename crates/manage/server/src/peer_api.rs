@@ -136,7 +136,8 @@ fn management_routes(routes: Routes) -> Routes {
             Ok(cluster_tasks::cancel_own(&call.app, &by, id))
         })
         .on(::peer_api::VOLUMES, |call, signed| async move {
-            Ok(volumes::serve(call.san(), call.cluster, signed).await)
+            call.once(volumes::serve(call.san(), call.cluster.clone(), signed))
+                .await
         })
         .on(::peer_api::BACKUPS, |call, signed| async move {
             call.once(backups::serve(call.san(), call.cluster.clone(), signed))

@@ -179,7 +179,7 @@ pub async fn serve(ops: SanOps, request: Value) -> Result<Value> {
 }
 
 async fn set_pool(ops: &SanOps, name: String, quota: u64, previous: u64) -> Result<()> {
-    let (admin, current) = (Admin::clone(ops), ops.current()?);
+    let current = ops.current()?;
     let config = &current.document.iscsi;
     let known = config
         .pool(&name)
@@ -200,7 +200,7 @@ async fn set_pool(ops: &SanOps, name: String, quota: u64, previous: u64) -> Resu
         .await?;
     } else if quota > 0 && known.is_some_and(|pool| pool.quota == Some(previous)) {
         pools::change(
-            admin,
+            ops.clone(),
             name,
             by(),
             PoolChange {

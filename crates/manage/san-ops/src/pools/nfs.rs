@@ -53,6 +53,14 @@ pub(super) async fn watch(ops: &SanOps, pool: &Pool) {
     }
 }
 
+/// Stops watching a confirmed pool at once, so that a reboot may follow.
+pub(crate) async fn unwatch(ops: &SanOps, pool: &Pool) {
+    if pool.nfs_sync {
+        // The monitor reports a failure.
+        drop(inspect(ops, pool, Watch::Off).await);
+    }
+}
+
 /// Raises the counter of a pool on NFS, and checks the mount, whose options can change after the pool's creation.
 pub(super) async fn unsafe_mount(ops: &SanOps, pool: &Pool) -> Option<HealthCheck> {
     let is_creating = ops
@@ -129,8 +137,13 @@ pub fn lost_images(
         let is_nfs = !matches!(host_ops::nfs::check(directory), Ok(false));
         // The monitor reports the failures of both.
         let _ = records.check_restart();
-        if let Some(first) = unconfirmed.filter(|_| is_nfs && !records.is_watched()) {
-            first.call_once(|| drop(records.update(directory, Watch::On)));
+        // Later, `sync` may have been confirmed.
+        if let Some(first) = unconfirmed.filter(|_| is_nfs) {
+            first.call_once(|| {
+                if !records.is_watched() {
+                    drop(records.update(directory, Watch::On));
+                }
+            });
         }
         (is_nfs || records.is_lost()).then(|| Box::new(move || records.is_lost()) as LossCheck)
     }

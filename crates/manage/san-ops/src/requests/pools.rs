@@ -137,9 +137,10 @@ fn prepare_directory(admin: &Admin, directory: &Path, id: String) -> Result<Stri
 
 /// Changes the options of a pool.
 #[boxed::future]
-pub async fn change(admin: Admin, name: String, by: By, to: PoolChange) -> Result<Applied> {
-    check_repositories(&admin, to.repositories.as_deref().unwrap_or_default())?;
-    let changed = admin.edit(by, format!("change pool {name}"), move |document| {
+pub async fn change(ops: SanOps, name: String, by: By, to: PoolChange) -> Result<Applied> {
+    check_repositories(&ops, to.repositories.as_deref().unwrap_or_default())?;
+    let confirmed = (to.nfs_sync == Some(true)).then(|| name.clone());
+    let changed = ops.edit(by, format!("change pool {name}"), move |document| {
         let mut pools = document.iscsi.pools.iter_mut();
         let pool = pools.find(|pool| pool.name == name);
         let pool = named(pool, "pool", &format!("pool {name}"))?;
@@ -151,7 +152,11 @@ pub async fn change(admin: Admin, name: String, by: By, to: PoolChange) -> Resul
         }
         Ok(())
     });
-    Ok(changed.await?.applied())
+    let applied = changed.await?.applied();
+    if let Some(name) = confirmed {
+        pools::nfs::unwatch(&ops, &pools::find(&ops, &name)?).await;
+    }
+    Ok(applied)
 }
 
 /// Releases a pool from its cluster.

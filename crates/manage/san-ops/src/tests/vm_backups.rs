@@ -38,7 +38,7 @@ fn back_up(ops: SanOps) -> Started {
 fn first_backup(ops: SanOps) -> Started {
     Box::pin(async move {
         let grant = body(json!({"repositories": ["nas"]}));
-        requests::pools::change(changes::Admin::clone(&ops), "main".into(), by(), grant).await?;
+        requests::pools::change(ops.clone(), "main".into(), by(), grant).await?;
         back_up(ops).await
     })
 }

@@ -95,7 +95,7 @@ impl Records {
     pub(super) fn update(&self, directory: &Path, watch: Watch) -> io::Result<()> {
         let local = open(&self.counter, OFlags::empty())?;
         match local.try_lock() {
-            Err(TryLockError::WouldBlock) if watch == Watch::On && !self.is_watched() => {
+            Err(TryLockError::WouldBlock) if (watch == Watch::On) != self.is_watched() => {
                 local.lock()?
             }
             Err(TryLockError::WouldBlock) => return Ok(()),
@@ -173,15 +173,15 @@ impl Records {
                 .try_fold(0, |most, at| io::Result::Ok(read(&file_of(at)?)?.max(most)))?,
             _ => read(&file_of(acknowledged)?)?,
         };
+        if stored < acknowledged {
+            self.record_loss(OLD_COUNTER)?;
+        }
         let next = stored.max(acknowledged).saturating_add(1);
         let (remote, next) = (file_of(next)?, Block::of(next));
         let write = |file: &File| {
             file.write_all_at(&next.0, 0)?;
             file.sync_data()
         };
-        if stored < acknowledged {
-            self.record_loss(OLD_COUNTER)?;
-        }
         write(&remote)?;
         // If the server restarted after the first read, the client has repeated this write, but not the previous one.
         if stored >= acknowledged && read(&file_of(acknowledged)?)? < acknowledged {
