@@ -50,6 +50,30 @@ def test_a_good_site_is_green(context: Context) -> None:
         expect("<testsuite" in (one.srv / "report.xml").read_text(), "JUnit")
 
 
+#: A portal that prints a line for each connection, and closes it after three seconds.
+_SLOW_PORTAL = """
+import socket, threading
+listener = socket.create_server(("", 3261))
+print("ready", flush=True)
+while True:
+    threading.Timer(3, listener.accept()[0].close).start()
+    print("connection", flush=True)
+"""
+
+
+@case(seconds=120)
+def test_a_slow_step_runs_once_on_each_node(context: Context) -> None:
+    """Its request arrives over each network, and copies would end each other's iSCSI sessions."""
+    with site(context) as place:
+        place.start_nodes()
+        form(place, witness=False)
+        portal = place.san.start(["python3", "-c", _SLOW_PORTAL])
+        wait.until("the portal listens", lambda: "ready" in portal.output(), 30)
+        words = ("--only", "potential-disks", "--disk", f"{place.address(place.san)}:3261")
+        sanctum(place.nodes[0], "cluster", "validate", "--yes", *words, seconds=90, check=False)
+        assert portal.output().count("connection") == len(place.nodes)
+
+
 def _all() -> bool:
     """Whether every broken site is tried, and not only those of each run."""
     return bool(os.environ.get("SANCTUM_BROKEN"))
