@@ -23,7 +23,8 @@ After=sanctum-san.service
 Type=oneshot
 RemainAfterExit=yes
 TimeoutStopSec={SLOW}
-ExecStop=sh -c 'while systemctl list-jobs | grep mnt-; do sleep 1; done'
+StandardOutput=append:/late-writer.log
+ExecStop=sh -c 'while systemctl list-jobs | grep "mnt-.*[.]mount"; do sleep 1; done'
 """ + "".join(f"ExecStop=qemu-io -f raw -c 'write -P 7 0 1M' -c flush iscsi://10.0.2.15/{TARGET}:{name}/0\n" for name in OWN_MOUNTS)
 
 
@@ -63,6 +64,9 @@ def stores_writes_during_a_shutdown(guest, boot):
     guest.send("systemctl start late-writer && systemctl poweroff")
     guest.process.wait(2 * SLOW)
     guest = started(boot())
+    log = run(guest, "cat /late-writer.log; journalctl -b -1 -o short-monotonic | tail -n 100")
+    assert log.count("wrote 1048576/") == len(OWN_MOUNTS), log
+    print(log)
     for name in OWN_MOUNTS:
         run(guest, f"head -c 1M /dev/zero | tr '\\0' '\\7' | cmp -n 1M - /srv/nfs/{name}.img")
     return guest
