@@ -64,9 +64,8 @@ def stores_writes_during_a_shutdown(guest, boot):
     guest.send("systemctl start late-writer && systemctl poweroff")
     guest.process.wait(2 * SLOW)
     guest = started(boot())
-    log = run(guest, "cat /late-writer.log; journalctl -b -1 -o short-monotonic | tail -n 100")
+    log = run(guest, "cat /late-writer.log")
     assert log.count("wrote 1048576/") == len(OWN_MOUNTS), log
-    print(log)
     for name in OWN_MOUNTS:
         run(guest, f"head -c 1M /dev/zero | tr '\\0' '\\7' | cmp -n 1M - /srv/nfs/{name}.img")
     return guest
