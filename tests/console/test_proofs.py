@@ -9,7 +9,7 @@ from pathlib import Path
 
 from console.site import SAN, Site, site
 from console.test_pages import PAGES
-from console.window import Window, desk
+from console.window import PATIENCE, Window, desk
 from harness import programs, wait
 from harness.runner import Context, Skip, case, expect, expect_equal
 
@@ -83,7 +83,7 @@ def test_a_thousand_luns_and_sessions(context: Context) -> None:
         context.note(
             "pages: " + ", ".join(f"{path} {1000 * took[path]:.0f} ms" for path in reversed(slowest)) + " the slowest"
         )
-        expect(max(took.values()) < 15, f"pages: {took}")
+        expect(max(took.values()) * 1000 < PATIENCE, f"pages: {took}")
         expect_equal(window.complaints, [], "what the page complained of")
 
 

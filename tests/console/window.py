@@ -24,7 +24,7 @@ FLAGS = (
     "--disable-component-update", "--disable-sync",
 )  # fmt: skip
 #: What a page may take, in milliseconds.
-PATIENCE = 30_000
+PATIENCE = 15_000
 #: Without a GPU, an endless animation occupies a processor.
 _STOP_SPINNERS = """{
     const sheet = new CSSStyleSheet();

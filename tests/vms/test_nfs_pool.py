@@ -74,7 +74,7 @@ def ignores_the_disks_of_another_host(nas, node):
     delete = ("cluster", "pool", "delete-orphan", "main", volume, "--yes")
     assert "orphan" in refused(node, *delete)
     nas.run(f"test -f {image} && kill {holder}")
-    until("the image is an orphan", lambda: len(ask(node, "cluster", "pool", "show", "main", seconds=HANG)["disks"]) == 2)
+    until("the image is an orphan", lambda: len(pool_disks(node)) == 2)
     sanctum(node, *delete)
 
 
